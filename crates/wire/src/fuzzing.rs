@@ -148,12 +148,7 @@ pub fn payload(data: &[u8]) {
         assert_eq!(encoded, data, "header block does not round-trip");
     }
     let _ = crate::throwable::read(&data);
-    if let Ok(entries) = crate::java_map::read(&data) {
-        // The reader accepts some long strings that the writer rejects, so writing may fail.
-        if let Ok(written) = crate::java_map::write(entries.iter().map(|(k, v)| (k, v))) {
-            assert_eq!(crate::java_map::read(&written), Ok(entries), "map does not round-trip");
-        }
-    }
+    java_stream(&data);
     if let Ok(value) = Value::decode_buffer(data.clone()) {
         let mut out = Vec::new();
         value.encode_buffer(&mut out);
@@ -170,6 +165,35 @@ pub fn payload(data: &[u8]) {
         PingData::encode_list(&list, &mut out);
         let redecoded = PingData::decode_list(&mut Reader::new(Bytes::from(out)));
         assert_eq!(redecoded, Ok(list), "ping data does not round-trip");
+    }
+}
+
+/// Decodes a Java serialisation stream as a map and as a key, and checks that both survive a state
+/// transfer.
+fn java_stream(data: &Bytes) {
+    use crate::java_map::{canonical_form, is_writable, read, write};
+
+    let _ = crate::java_map::class_name(data);
+    let Ok(graph) = crate::java_stream::Graph::parse(data) else { return };
+    let mut entries = read(data).unwrap_or_default();
+    let object = Value::Java(data.clone());
+    if is_writable(&object) {
+        entries.push((object, Value::Null));
+    }
+    for (key, value) in &entries {
+        let forms = [key, value].map(canonical_form);
+        let copy = write([(key, value)].into_iter()).map(|state| read(&state));
+        // A stream that omits fields is ambiguous, and may parse differently with other handles.
+        if !graph.is_standard {
+            continue;
+        }
+        let Ok(Ok(copy)) = copy else { panic!("map entry does not round-trip: {copy:?}") };
+        for (form, copied) in forms.into_iter().zip([&copy[0].0, &copy[0].1]) {
+            // The limit on a canonical form depends on the length of the stream.
+            if let (Some(form), Some(copied)) = (form, canonical_form(copied)) {
+                assert_eq!(form, copied, "state transfer changes a map entry");
+            }
+        }
     }
 }
 

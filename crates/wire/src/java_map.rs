@@ -1,42 +1,26 @@
-//! Java serialisation of a `java.util.HashMap`, which JGroups' `ReplicatedHashMap` uses for its
-//! state and for the argument of `putAll`.
+//! Java serialisation of maps, which JGroups' `ReplicatedHashMap` uses for its state and for the
+//! argument of `putAll`.
 //!
-//! Keys and values are limited to the [`Value`] variants that have a standard Java class: null,
-//! boxed numbers, booleans, characters, strings and byte arrays. Anything else is an error. Nothing
-//! is instantiated from the input.
+//! Boxed primitives, strings and byte arrays become the corresponding [`Value`]. Any other key or
+//! value becomes a [`Value::Java`] with a stream of its own. Nothing is instantiated from the input.
 
 use crate::error::DecodeErrorKind;
 use crate::java_stream::{
-    ARRAY, CLASS_DESCRIPTION, END, FIRST_HANDLE, HAS_WRITE_METHOD, NULL, OBJECT, REFERENCE,
-    SERIALIZABLE, STREAM, STRING,
+    ARRAY, BLOCK, CLASS_DESCRIPTION, Class, Collection, END, FIELD, Graph, HAS_WRITE_METHOD,
+    Handle, Interface, NULL, Node, OBJECT, Part, SERIALIZABLE, STREAM, StreamWriter,
 };
 use crate::object::Value;
 use crate::primitive::{WriteExt, decode_utf};
 use crate::{Decoded, Reader, Writer};
 use alloc::collections::BTreeMap;
+use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The error for a value that cannot be stored in a serialised map: a JGroups object, an object of
-/// another Java class, or a long non-ASCII string.
+/// The error for a value that cannot be stored in a serialised map; see [`is_writable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapEncodeError;
-
-const BLOCK: u8 = 0x77;
-const LONG_STRING: u8 = 0x7c;
-/// Maximum encoded length of an ordinary (not long) string, in bytes.
-const MAX_SHORT_STRING: usize = u16::MAX as usize;
-
-/// The Java classes supported in a serialised map.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
-    Map,
-    Number,
-    /// A boxed primitive, identified by its type code in `BOXED`.
-    Boxed(u8),
-    Bytes,
-}
 
 /// The boxed types: type code, class name, serial version UID, and whether the class extends
 /// `Number`.
@@ -55,13 +39,13 @@ const MAP_FIELDS: [(u8, &str); 2] = [(b'F', "loadFactor"), (b'I', "threshold")];
 const NUMBER: &str = "java.lang.Number";
 const BYTES: &str = "[B";
 
-/// Returns whether [`write()`] can encode the value.
+/// Returns whether [`write()`] can encode the value. It cannot encode a JGroups object, or a Java
+/// object that is malformed or nested more than 128 levels deep.
 #[must_use]
 pub fn is_writable(value: &Value) -> bool {
     match value {
-        // Modified UTF-8 is at most twice as long as UTF-8.
-        Value::Str(s) => s.is_ascii() || 2 * s.len() <= MAX_SHORT_STRING,
-        Value::Class(_) | Value::Streamable(_) | Value::Java(_) => false,
+        Value::Class(_) | Value::Streamable(_) => false,
+        Value::Java(stream) => copy_stream(stream, &mut StreamWriter::new()).is_ok(),
         Value::Null
         | Value::Bool(_)
         | Value::Byte(_)
@@ -71,8 +55,40 @@ pub fn is_writable(value: &Value) -> bool {
         | Value::Int(_)
         | Value::Long(_)
         | Value::Short(_)
+        | Value::Str(_)
         | Value::Bytes(_) => true,
     }
+}
+
+/// Returns the *canonical form* of a value: bytes that are equal for objects of the same class with
+/// equal serialised fields.
+///
+/// Unlike a stream, the form does not depend on which equal objects are the same instance, on the
+/// implementation and capacity of a `java.util` collection, or on the order of a set or map. It is
+/// never sent. Returns `None` if a Java object is malformed, or too deep or large once its shared
+/// objects are repeated.
+#[must_use]
+pub fn canonical_form(value: &Value) -> Option<Vec<u8>> {
+    let mut form = Vec::new();
+    let Value::Java(stream) = value else {
+        form.u8(value.tag());
+        match value {
+            // The stream encoding would truncate a long non-ASCII string.
+            Value::Str(text) => {
+                form.u64(text.len() as u64);
+                form.put(text.as_bytes());
+            }
+            other => other.encode_stream(&mut form),
+        }
+        return Some(form);
+    };
+    let graph = Graph::parse(stream).ok()?;
+    if let Some(plain) = plain_value(&graph, graph.root?) {
+        return canonical_form(&plain);
+    }
+    form.u8(value.tag());
+    graph.write_canonical(&mut form)?;
+    Some(form)
 }
 
 /// Encodes the entries as a Java serialisation stream that contains one `java.util.HashMap`.
@@ -83,311 +99,156 @@ pub fn write<'a>(
     entries: impl ExactSizeIterator<Item = (&'a Value, &'a Value)>,
 ) -> Result<Bytes, MapEncodeError> {
     let n = entries.len();
-    let mut out = StreamWriter { out: STREAM.to_vec(), handles: 0, classes: BTreeMap::new() };
-    out.out.push(OBJECT);
-    out.class(Class::Map);
-    out.handles += 1;
+    let mut w = StreamWriter::new();
+    w.begin(OBJECT, &Class::new(MAP, 0x0507_dac1_c316_60d1, HAS_WRITE_METHOD, &MAP_FIELDS, None));
     let capacity = (16..31).map(|k| 1usize << (k - 12)).find(|c| n <= c / 4 * 3).unwrap_or(1 << 30);
-    out.out.u32(0.75f32.to_bits());
-    out.out.i32(if n == 0 { 0 } else { (capacity / 4 * 3) as i32 });
-    out.out.put(&[BLOCK, 8]);
-    out.out.i32(capacity as i32);
-    out.out.i32(i32::try_from(n).map_err(|_| MapEncodeError)?);
+    w.out.u32(0.75f32.to_bits());
+    w.out.i32(if n == 0 { 0 } else { (capacity / 4 * 3) as i32 });
+    w.out.put(&[BLOCK, 8]);
+    w.out.i32(capacity as i32);
+    w.out.i32(i32::try_from(n).map_err(|_| MapEncodeError)?);
+    let classes = PlainClasses::new();
     for (key, value) in entries {
-        out.value(key)?;
-        out.value(value)?;
+        write_value(key, &classes, &mut w)?;
+        write_value(value, &classes, &mut w)?;
     }
-    out.out.push(END);
-    Ok(out.out.into())
+    w.out.u8(END);
+    Ok(w.out.into())
 }
 
-struct StreamWriter {
-    out: Vec<u8>,
-    /// The number of back-reference handles assigned so far.
-    handles: u32,
-    /// The handle index of each class descriptor already written.
-    classes: BTreeMap<Class, u32>,
+/// The descriptors of the classes that have their own [`Value`] variant.
+struct PlainClasses {
+    /// The boxed types, by type code.
+    boxed: BTreeMap<u8, Rc<Class>>,
+    bytes: Rc<Class>,
 }
 
-impl StreamWriter {
-    /// Writes a class descriptor on first use and a back reference afterwards.
-    fn class(&mut self, class: Class) {
-        if let Some(handle) = self.classes.get(&class) {
-            self.out.push(REFERENCE);
-            self.out.u32(FIRST_HANDLE + handle);
-            return;
-        }
-        let value: &[(u8, &str)];
-        let boxed;
-        let (name, version, flags, fields, is_number) = match class {
-            Class::Map => (MAP, 0x0507_dac1_c316_60d1, HAS_WRITE_METHOD, &MAP_FIELDS[..], false),
-            Class::Number => (NUMBER, 0x86ac_951d_0b94_e08b, SERIALIZABLE, &[][..], false),
-            Class::Bytes => (BYTES, 0xacf3_17f8_0608_54e0, SERIALIZABLE, &[][..], false),
-            Class::Boxed(code) => {
-                boxed = [(code, "value")];
-                value = &boxed;
-                let entry = BOXED.iter().find(|b| b.0 == code);
-                let (_, name, version, number) = *entry.unwrap_or(&BOXED[0]);
-                (name, version, SERIALIZABLE, value, number)
-            }
-        };
-        self.out.push(CLASS_DESCRIPTION);
-        self.out.utf(name);
-        self.out.u64(version);
-        self.classes.insert(class, self.handles);
-        self.handles += 1;
-        self.out.push(flags);
-        self.out.u16(fields.len() as u16);
-        for (code, field) in fields {
-            self.out.push(*code);
-            self.out.utf(field);
-        }
-        self.out.push(END);
-        match is_number {
-            true => self.class(Class::Number),
-            false => self.out.push(NULL),
-        }
-    }
-
-    fn boxed(&mut self, code: u8, bytes: &[u8]) {
-        self.out.push(OBJECT);
-        self.class(Class::Boxed(code));
-        self.handles += 1;
-        self.out.extend_from_slice(bytes);
-    }
-
-    fn value(&mut self, value: &Value) -> Result<(), MapEncodeError> {
-        if !is_writable(value) {
-            return Err(MapEncodeError);
-        }
-        match value {
-            Value::Bool(v) => self.boxed(b'Z', &[u8::from(*v)]),
-            Value::Byte(v) => self.boxed(b'B', &v.to_be_bytes()),
-            Value::Char(v) => self.boxed(b'C', &v.to_be_bytes()),
-            Value::Double(v) => self.boxed(b'D', &v.to_be_bytes()),
-            Value::Float(v) => self.boxed(b'F', &v.to_be_bytes()),
-            Value::Int(v) => self.boxed(b'I', &v.to_be_bytes()),
-            Value::Long(v) => self.boxed(b'J', &v.to_be_bytes()),
-            Value::Short(v) => self.boxed(b'S', &v.to_be_bytes()),
-            Value::Str(s) => self.text(s),
-            Value::Bytes(b) => {
-                self.out.push(ARRAY);
-                self.class(Class::Bytes);
-                self.handles += 1;
-                self.out.i32(i32::try_from(b.len()).map_err(|_| MapEncodeError)?);
-                self.out.extend_from_slice(b);
-            }
-            Value::Null | Value::Class(_) | Value::Streamable(_) | Value::Java(_) => {
-                self.out.push(NULL);
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes a string. Long strings are always ASCII here, so only NUL needs two bytes.
-    fn text(&mut self, s: &str) {
-        self.handles += 1;
-        if 2 * s.len() <= MAX_SHORT_STRING {
-            self.out.push(STRING);
-            return self.out.utf(s);
-        }
-        let nuls = s.bytes().filter(|b| *b == 0).count();
-        self.out.push(LONG_STRING);
-        self.out.u64((s.len() + nuls) as u64);
-        for b in s.bytes() {
-            match b {
-                0 => self.out.extend_from_slice(&[0xc0, 0x80]),
-                b => self.out.push(b),
-            }
-        }
+impl PlainClasses {
+    fn new() -> Self {
+        let number = Class::new(NUMBER, 0x86ac_951d_0b94_e08b, SERIALIZABLE, &[], None);
+        let boxed = BOXED.map(|(code, name, version, is_number)| {
+            let superclass = is_number.then(|| Rc::clone(&number));
+            (code, Class::new(name, version, SERIALIZABLE, &[(code, "value")], superclass))
+        });
+        let bytes = Class::new(BYTES, 0xacf3_17f8_0608_54e0, SERIALIZABLE, &[], None);
+        Self { boxed: boxed.into(), bytes }
     }
 }
 
-const FIELD: &str = "serialised map";
+fn write_value(
+    value: &Value,
+    classes: &PlainClasses,
+    w: &mut StreamWriter,
+) -> Result<(), MapEncodeError> {
+    let mut boxed = |code: u8, bytes: &[u8]| {
+        w.begin(OBJECT, &classes.boxed[&code]);
+        w.out.put(bytes);
+    };
+    match value {
+        Value::Null => w.out.u8(NULL),
+        Value::Bool(v) => boxed(b'Z', &[u8::from(*v)]),
+        Value::Byte(v) => boxed(b'B', &v.to_be_bytes()),
+        Value::Char(v) => boxed(b'C', &v.to_be_bytes()),
+        Value::Double(v) => boxed(b'D', &v.to_be_bytes()),
+        Value::Float(v) => boxed(b'F', &v.to_be_bytes()),
+        Value::Int(v) => boxed(b'I', &v.to_be_bytes()),
+        Value::Long(v) => boxed(b'J', &v.to_be_bytes()),
+        Value::Short(v) => boxed(b'S', &v.to_be_bytes()),
+        Value::Str(text) => {
+            let mut encoded = Vec::with_capacity(text.len());
+            encoded.modified_utf8(text);
+            w.string(&encoded);
+        }
+        Value::Bytes(bytes) => {
+            w.begin(ARRAY, &classes.bytes);
+            w.out.i32(i32::try_from(bytes.len()).map_err(|_| MapEncodeError)?);
+            w.out.put(bytes);
+        }
+        Value::Java(stream) => copy_stream(stream, w)?,
+        Value::Class(_) | Value::Streamable(_) => return Err(MapEncodeError),
+    }
+    Ok(())
+}
 
-/// Decodes the entries of a `java.util.HashMap` from a Java serialisation stream.
+/// Appends the object in `stream`. A serialised null is refused, as it would evade checks for
+/// [`Value::Null`].
+fn copy_stream(stream: &Bytes, w: &mut StreamWriter) -> Result<(), MapEncodeError> {
+    let graph = Graph::parse(stream).map_err(|_| MapEncodeError)?;
+    graph.root.and_then(|root| w.copy(&graph, root)).ok_or(MapEncodeError)
+}
+
+/// Decodes the entries of a `java.util` map, or of a subclass, from a Java serialisation stream.
 ///
 /// # Errors
-/// Fails if the stream is malformed, is not a `java.util.HashMap`, or contains an unsupported
-/// class.
+/// Fails if the stream is malformed, is not a known map, or exceeds a decoder limit.
 pub fn read(stream: &Bytes) -> Decoded<Vec<(Value, Value)>> {
-    let mut r = StreamReader { r: Reader::new(stream.clone()), referents: Vec::new() };
-    if r.r.take(STREAM.len(), FIELD)? != STREAM || r.r.u8(FIELD)? != OBJECT {
-        return Err(r.invalid());
-    }
-    if r.class()? != Class::Map {
-        return Err(r.invalid());
-    }
-    r.referents.push(Referent::Other);
-    r.r.u32("load factor")?;
-    r.r.u32("threshold")?;
-    if r.r.u8(FIELD)? != BLOCK || r.r.u8(FIELD)? != 8 {
-        return Err(r.invalid());
-    }
-    r.r.u32("capacity")?;
-    let n = r.r.i32("entries")?;
-    let n = r.r.count(i64::from(n), 2, "entries")?;
-    let mut entries = Vec::with_capacity(n);
-    for _ in 0..n {
-        let key = r.value()?;
-        entries.push((key, r.value()?));
-    }
-    if r.r.u8(FIELD)? != END {
-        return Err(r.invalid());
-    }
-    r.r.finish(FIELD)?;
-    Ok(entries)
+    let mut r = Reader::new(stream.clone());
+    let graph = Graph::read(&mut r)?;
+    r.finish(FIELD)?;
+    let Some(Collection { interface: Interface::Map, elements, .. }) =
+        graph.root.and_then(|root| graph.collection(root))
+    else {
+        return Err(r.error("map class", DecodeErrorKind::BadValue));
+    };
+    // Entries that refer to the same object share its stream.
+    let mut streams: BTreeMap<Handle, Bytes> = BTreeMap::new();
+    let mut extract = |object: Option<Handle>| -> Decoded<Value> {
+        let Some(object) = object else { return Ok(Value::Null) };
+        if let Some(stream) = streams.get(&object) {
+            return Ok(Value::Java(stream.clone()));
+        }
+        if let Some(value) = plain_value(&graph, object) {
+            if let Value::Str(text) = &value {
+                r.charge(text.len(), "text")?;
+            }
+            return Ok(value);
+        }
+        let mut w = StreamWriter::new();
+        w.copy(&graph, object).ok_or_else(|| r.error(FIELD, DecodeErrorKind::TooDeep))?;
+        r.charge(w.out.len(), FIELD)?;
+        let stream = Bytes::from(w.out.into_boxed_slice());
+        streams.insert(object, stream.clone());
+        Ok(Value::Java(stream))
+    };
+    elements.chunks_exact(2).map(|entry| Ok((extract(entry[0])?, extract(entry[1])?))).collect()
 }
 
-/// The target of a back reference.
-enum Referent {
-    Class(Class),
-    Value(Value),
-    Other,
+/// Returns the class name of the object in a stream, even if its data is malformed.
+#[must_use]
+pub fn class_name(stream: &Bytes) -> Option<String> {
+    let [_, CLASS_DESCRIPTION, name @ ..] = stream.strip_prefix(&STREAM)? else { return None };
+    Reader::new(stream.slice_ref(name)).utf("class").ok()
 }
 
-struct StreamReader {
-    r: Reader,
-    /// The objects read so far, in handle order.
-    referents: Vec<Referent>,
-}
-
-impl StreamReader {
-    fn invalid(&self) -> crate::DecodeError {
-        self.r.error(FIELD, DecodeErrorKind::BadValue)
+/// Converts a string, a byte array or a boxed primitive.
+fn plain_value(graph: &Graph, object: Handle) -> Option<Value> {
+    let (tag, class, parts) = match &graph.nodes[object] {
+        Node::String(text) => return decode_utf(text).map(Value::Str),
+        Node::Instance { tag, class, parts } => (*tag, class, parts),
+        Node::Incomplete | Node::Descriptor(_) => return None,
+    };
+    let [Part::Raw(range)] = &parts[..] else { return None };
+    let mut r = Reader::new(graph.stream.slice(range.clone()));
+    if tag == ARRAY && class.name == BYTES {
+        return r.counted(FIELD).ok()?.map(Value::Bytes);
     }
-
-    fn read_reference(&mut self) -> Decoded<&Referent> {
-        let handle = self.r.u32("reference")?;
-        let index = handle.checked_sub(FIRST_HANDLE).map(|i| i as usize);
-        let error = self.invalid();
-        index.and_then(|i| self.referents.get(i)).ok_or(error)
-    }
-
-    /// Reads a class descriptor or a reference to one. The class must be supported and must have
-    /// its standard Java fields.
-    fn class(&mut self) -> Decoded<Class> {
-        self.descriptor(false)
-    }
-
-    /// A superclass must be `Number`, which has none itself. This bounds the recursion.
-    fn descriptor(&mut self, is_superclass: bool) -> Decoded<Class> {
-        match self.r.u8("class")? {
-            REFERENCE => match self.read_reference()? {
-                Referent::Class(class) => Ok(*class),
-                Referent::Value(_) | Referent::Other => Err(self.invalid()),
-            },
-            CLASS_DESCRIPTION => {
-                let name = self.r.utf("class")?;
-                self.r.u64("serial version")?;
-                let boxed = BOXED.iter().find(|b| b.1 == name);
-                let (class, is_number) = match (name.as_str(), boxed) {
-                    (MAP, _) => (Class::Map, false),
-                    (NUMBER, _) => (Class::Number, false),
-                    (BYTES, _) => (Class::Bytes, false),
-                    (_, Some((code, _, _, number))) => (Class::Boxed(*code), *number),
-                    (_, None) => return Err(self.invalid()),
-                };
-                if is_superclass && class != Class::Number {
-                    return Err(self.invalid());
-                }
-                self.referents.push(Referent::Class(class));
-                self.r.u8("class flags")?;
-                self.fields(class)?;
-                if self.r.u8("annotations")? != END {
-                    return Err(self.invalid());
-                }
-                let valid = match is_number {
-                    true => self.descriptor(true)? == Class::Number,
-                    false => self.r.u8("super class")? == NULL,
-                };
-                if valid { Ok(class) } else { Err(self.invalid()) }
-            }
-            _ => Err(self.invalid()),
-        }
-    }
-
-    fn fields(&mut self, class: Class) -> Decoded<()> {
-        let value;
-        let fields: &[(u8, &str)] = match class {
-            Class::Map => &MAP_FIELDS,
-            Class::Number | Class::Bytes => &[],
-            Class::Boxed(code) => {
-                value = [(code, "value")];
-                &value
-            }
-        };
-        if usize::from(self.r.u16("fields")?) != fields.len() {
-            return Err(self.invalid());
-        }
-        for (code, name) in fields {
-            if self.r.u8("field type")? != *code || self.r.utf("field name")? != *name {
-                return Err(self.invalid());
-            }
-        }
-        Ok(())
-    }
-
-    fn value(&mut self) -> Decoded<Value> {
-        let value = match self.r.u8("object")? {
-            NULL => return Ok(Value::Null),
-            REFERENCE => {
-                let value = match self.read_reference()? {
-                    Referent::Value(value) => value.clone(),
-                    Referent::Class(_) | Referent::Other => return Err(self.invalid()),
-                };
-                if let Value::Str(s) = &value {
-                    self.r.charge(s.len(), "text")?;
-                }
-                return Ok(value);
-            }
-            STRING => Value::Str(self.r.utf("text")?),
-            LONG_STRING => {
-                let n = self.r.u64("text")?;
-                let n = self.r.count(i64::try_from(n).unwrap_or(-1), 1, "text")?;
-                let text: Option<String> = decode_utf(self.r.take(n, "text")?);
-                Value::Str(text.ok_or_else(|| self.r.error("text", DecodeErrorKind::BadText))?)
-            }
-            ARRAY => {
-                if self.class()? != Class::Bytes {
-                    return Err(self.invalid());
-                }
-                let n = self.r.i32("bytes")?;
-                let n = self.r.count(i64::from(n), 1, "bytes")?;
-                Value::Bytes(self.r.slice(n, "bytes")?)
-            }
-            OBJECT => match self.class()? {
-                Class::Boxed(code) => self.boxed(code)?,
-                Class::Map | Class::Number | Class::Bytes => return Err(self.invalid()),
-            },
-            _ => return Err(self.invalid()),
-        };
-        // The value is cloned for later back references, so charge the copy to the reader's budget.
-        if let Value::Str(s) = &value {
-            self.r.charge(s.len(), "text")?;
-        }
-        self.referents.push(Referent::Value(value.clone()));
-        Ok(value)
-    }
-
-    fn boxed(&mut self, code: u8) -> Decoded<Value> {
-        let r = &mut self.r;
-        Ok(match code {
-            b'Z' => Value::Bool(r.bool(FIELD)?),
-            b'B' => Value::Byte(r.u8(FIELD)? as i8),
-            b'C' => Value::Char(r.u16(FIELD)?),
-            b'D' => Value::Double(r.u64(FIELD)?),
-            b'F' => Value::Float(r.u32(FIELD)?),
-            b'I' => Value::Int(r.i32(FIELD)?),
-            b'J' => Value::Long(r.i64(FIELD)?),
-            _ => Value::Short(r.i16(FIELD)?),
-        })
-    }
+    let value = match BOXED.iter().find(|boxed| class.name == boxed.1)?.0 {
+        b'Z' => r.bool(FIELD).map(Value::Bool),
+        b'B' => r.u8(FIELD).map(|v| Value::Byte(v as i8)),
+        b'C' => r.u16(FIELD).map(Value::Char),
+        b'D' => r.u64(FIELD).map(Value::Double),
+        b'F' => r.u32(FIELD).map(Value::Float),
+        b'I' => r.i32(FIELD).map(Value::Int),
+        b'J' => r.i64(FIELD).map(Value::Long),
+        _ => r.i16(FIELD).map(Value::Short),
+    };
+    value.ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::java_stream::{MAX_DEPTH, REFERENCE};
     use alloc::string::ToString;
     use alloc::{format, vec};
 
@@ -509,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn long_superclass_chain_is_rejected_without_recursion() {
+    fn long_superclass_chain_is_rejected() {
         let name = "6a6176612e6c616e672e496e7465676572";
         let integer = format!("720011{name}12e2a0a4f781873802000149000576616c756578");
         let stream = format!("{HEAD}{ONE}73{}", integer.repeat(100_000));
@@ -529,7 +390,7 @@ mod tests {
 
     #[test]
     fn all_value_types_round_trip() {
-        let long = "x\0".repeat(MAX_SHORT_STRING);
+        let long = "ü\0".repeat(20_000);
         let values = vec![
             Value::Null,
             Value::Bool(true),
@@ -542,6 +403,7 @@ mod tests {
             Value::Short(3),
             text("grüße \0 𝄞"),
             Value::Str(long),
+            Value::Str("x".repeat(u16::MAX.into())),
             Value::Bytes(Bytes::new()),
         ];
         let entries: Vec<(Value, Value)> =
@@ -551,20 +413,46 @@ mod tests {
 
     #[test]
     fn unsupported_values_are_rejected() {
-        let at = |n: usize| Value::Str("ü".repeat(n / 4));
-        for (value, fits) in [
-            (Value::Java(Bytes::from_static(&STREAM)), false),
-            (Value::Class(1), false),
-            (Value::Streamable(Bytes::new()), false),
-            (at(MAX_SHORT_STRING - 3), true),
-            (at(MAX_SHORT_STRING + 1), false),
+        for value in [
+            Value::Java(Bytes::from_static(&STREAM)),
+            Value::Java(bytes("aced0005 70")),
+            Value::Class(1),
+            Value::Streamable(Bytes::new()),
         ] {
-            assert_eq!(is_writable(&value), fits);
-            assert_eq!(encode_map(&[(Value::Int(1), value)]).is_ok(), fits);
+            assert!(!is_writable(&value));
+            assert!(encode_map(&[(Value::Int(1), value)]).is_err());
         }
-        let list = "7400016b737200136a6176612e7574696c2e41727261794c6973747881d21d99c7619d0300014900\
-            0473697a65787000000000770400000000 7878";
-        assert!(read(&bytes(&format!("{HEAD}{ONE}{list}"))).is_err());
+    }
+
+    /// Returns `levels` nested arrays. Both elements of each are the next array.
+    fn nested_arrays(levels: usize) -> Value {
+        let mut hex =
+            String::from("aced0005 7572 0002 5b4c 0000000000000000 02 0000 7870 00000002");
+        hex += &"75 71007e0000 00000002".repeat(levels - 1);
+        hex += "7070";
+        hex.extend((2..=levels).rev().map(|handle| format!("71007e{handle:04x}")));
+        Value::Java(bytes(&hex))
+    }
+
+    #[test]
+    fn nesting_is_limited() {
+        let entries = vec![(Value::Int(1), nested_arrays(MAX_DEPTH))];
+        assert_eq!(read(&encode_map(&entries).expect("written")), Ok(entries));
+        assert!(!is_writable(&nested_arrays(MAX_DEPTH + 1)));
+        assert!(!is_writable(&nested_arrays(20_000)));
+    }
+
+    #[test]
+    fn canonical_form_does_not_grow_exponentially() {
+        assert!(canonical_form(&nested_arrays(4)).is_some());
+        assert!(canonical_form(&nested_arrays(100)).is_none());
+    }
+
+    #[test]
+    fn rereading_does_not_take_exponential_time() {
+        let class = "72 0001 41 0000000000000000 03 0001 4c 0001 61 74 0001 4c 7870";
+        let truncated = format!("aced0005 73{class}{}", "73 71007e0000".repeat(100));
+        assert!(!is_writable(&Value::Java(bytes(&truncated))));
     }
 
     #[test]

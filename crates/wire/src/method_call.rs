@@ -1,6 +1,7 @@
 //! RPC invocations by method name or id, as sent by JGroups' `RpcDispatcher`.
 
 use crate::error::DecodeErrorKind;
+use crate::java_stream::{self, Class, Graph, StreamWriter};
 use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
 use crate::{Decode, Decoded, Encode, Reader, Writer};
@@ -20,12 +21,13 @@ pub struct MethodCall {
 /// The identification of the method in a [`MethodCall`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// A method name and parameter types, given as [`Value::Class`] tags.
+    /// A method name and parameter types.
     Named {
         /// The method name.
         name: String,
-        /// One class tag per parameter. JGroups looks up the method with exactly these types.
-        types: Vec<u8>,
+        /// One class per parameter: a [`Value::Class`], or a [`Value::Java`] for a class without a
+        /// tag. JGroups looks up the method by these types.
+        types: Vec<Value>,
     },
     /// A method id agreed between client and server.
     Numbered(i16),
@@ -37,8 +39,18 @@ const MAGIC: i16 = 18;
 const STREAMABLE: u8 = 50;
 /// The tag of a class.
 const CLASS: u8 = 19;
+/// The tag of an object in Java serialisation.
+const JAVA: u8 = 51;
 /// Maximum number of arguments or parameter types. Both counts are encoded in one byte.
 const MAX_ARGS: usize = u8::MAX as usize;
+
+/// Returns the parameter type `java.lang.Object`.
+#[must_use]
+pub fn object_class() -> Value {
+    let mut w = StreamWriter::new();
+    w.begin(java_stream::CLASS, &Class::new("java.lang.Object", 0, 0, &[], None));
+    Value::Java(w.out.into())
+}
 
 impl MethodCall {
     /// Converts the call to an `ObjectMessage` payload: an object buffer wrapped with magic 20.
@@ -56,15 +68,25 @@ impl MethodCall {
     /// `MethodCall`.
     #[must_use]
     pub fn from_object(object: &Object) -> Option<Decoded<MethodCall>> {
+        let mut r = Self::body_of(object)?;
+        Some(MethodCall::decode(&mut r).and_then(|call| r.finish("method call").map(|()| call)))
+    }
+
+    /// Returns the method id of the call in an `ObjectMessage` payload, even if its arguments cannot
+    /// be decoded.
+    #[must_use]
+    pub fn number_of(object: &Object) -> Option<i16> {
+        let mut r = Self::body_of(object)?;
+        if r.bool("method id flag").ok()? { r.i16("method id").ok() } else { None }
+    }
+
+    fn body_of(object: &Object) -> Option<Reader> {
         let Object::Wrapped(Some(buffer)) = object else { return None };
         let mut r = Reader::new(buffer.clone());
         let tag = r.u8("object tag").ok()?;
         let present = r.bool("object presence").ok()?;
         let magic = r.i16("object class").ok()?;
-        if (tag, present, magic) != (STREAMABLE, true, MAGIC) {
-            return None;
-        }
-        Some(MethodCall::decode(&mut r).and_then(|call| r.finish("method call").map(|()| call)))
+        ((tag, present, magic) == (STREAMABLE, true, MAGIC)).then_some(r)
     }
 
     /// Returns whether the call has at most 255 parameter types and 255 arguments.
@@ -98,7 +120,7 @@ impl Encode for MethodCall {
                 w.str(Some(name));
                 let types = &types[..types.len().min(MAX_ARGS)];
                 w.u8(types.len() as u8);
-                types.iter().for_each(|tag| Value::Class(*tag).encode_stream(w));
+                types.iter().for_each(|class| class.encode_stream(w));
             }
         }
         let args = &self.args[..self.args.len().min(MAX_ARGS)];
@@ -109,9 +131,8 @@ impl Encode for MethodCall {
 
 /// Matches `MethodCall.readFrom`.
 ///
-/// A parameter class without a tag uses Java serialisation, whose end only Java can determine, so
-/// such a call is an error. The same applies to a Java-serialised argument that is not the last
-/// one.
+/// A Java-serialised value has no length, so it is parsed to find its end, unless it is the last
+/// argument.
 impl Decode for MethodCall {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let method = match r.bool("method id flag")? {
@@ -124,7 +145,8 @@ impl Decode for MethodCall {
                 let mut types = Vec::with_capacity(n);
                 for _ in 0..n {
                     match r.u8("parameter class")? {
-                        CLASS => types.push(r.u8("parameter class")?),
+                        CLASS => types.push(Value::Class(r.u8("parameter class")?)),
+                        JAVA => types.push(Value::Java(Graph::read(r)?.stream)),
                         tag => {
                             let kind = DecodeErrorKind::BadTag(u32::from(tag));
                             return Err(r.error("parameter class", kind));
@@ -137,8 +159,13 @@ impl Decode for MethodCall {
         let n = r.u8("arguments")?;
         let n = r.count(i64::from(n), 1, "arguments")?;
         let mut args = Vec::with_capacity(n);
-        for _ in 0..n {
-            args.push(Value::decode_stream(r)?);
+        for i in 1..=n {
+            if i < n && r.unread().first() == Some(&JAVA) {
+                r.u8("object tag")?;
+                args.push(Value::Java(Graph::read(r)?.stream));
+            } else {
+                args.push(Value::decode_stream(r)?);
+            }
         }
         Ok(MethodCall { method, args })
     }
@@ -152,7 +179,10 @@ mod tests {
     #[test]
     fn call_round_trips_through_object_payload() {
         let call = MethodCall {
-            method: Method::Named { name: "add".into(), types: vec![11, 13] },
+            method: Method::Named {
+                name: "add".into(),
+                types: vec![Value::Class(11), object_class()],
+            },
             args: vec![Value::Int(1), Value::Long(2)],
         };
         assert_eq!(MethodCall::from_object(&call.to_object()), Some(Ok(call)));
@@ -165,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn java_serialised_parameter_class_is_an_error() {
+    fn truncated_parameter_class_is_an_error() {
         let bytes = Bytes::from_static(b"\0\x01\0\x01m\x01\x33\xac\xed\0\x05");
         let read = MethodCall::decode(&mut Reader::new(bytes));
-        assert_eq!(read.unwrap_err().kind, DecodeErrorKind::BadTag(51));
+        assert_eq!(read.unwrap_err().kind, DecodeErrorKind::Short);
     }
 
     #[test]

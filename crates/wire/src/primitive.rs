@@ -86,6 +86,11 @@ pub trait WriteExt: Writer {
         }
         let s = longest_prefix(s, MAX_UTF);
         self.u16(utf_len(s) as u16);
+        self.modified_utf8(s);
+    }
+
+    /// Writes a string of any length in modified UTF-8, without a byte count.
+    fn modified_utf8(&mut self, s: &str) {
         if s.bytes().all(|b| b != 0 && b < 0xf0) {
             return self.put(s.as_bytes());
         }

@@ -7,7 +7,7 @@
 mod common;
 
 use bytes::Bytes;
-use common::{Vector, extension_vectors, reencode, vectors};
+use common::{Vector, extension_vectors, java_vectors, reencode, vectors};
 use rgroups_wire::{DecodeErrorKind, Reader, View, fuzzing};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -123,7 +123,8 @@ fn run_all_decoders(kind: &str, bytes: &[u8]) {
 
 #[test]
 fn mutated_vectors_decode_within_the_memory_bound() {
-    let vectors: Vec<Vector> = vectors().into_iter().chain(extension_vectors()).collect();
+    let vectors: Vec<Vector> =
+        vectors().into_iter().chain(extension_vectors()).chain(java_vectors()).collect();
     let mut rng = Rng(0x5eed);
     let start = Instant::now();
     let mut rounds = 0;

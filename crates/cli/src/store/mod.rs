@@ -68,7 +68,13 @@ pub(crate) async fn require_replica(ch: &Channel) -> Result<(), Failure> {
         return Ok(());
     }
     let cluster = ch.cluster();
-    let hint = format!("if replicas are running, run: rgroups doctor --cluster {cluster:?}");
+    let mut hint = format!("if replicas are running, run: rgroups doctor --cluster {cluster:?}");
+    if ch.view().members().iter().any(|member| !member.is_rgroups()) {
+        hint = format!(
+            "the group has Java members: to use their CounterService or ReplicatedHashMap, pass \
+             --jgroups to `rgroups counter` or `rgroups map`; {hint}"
+        );
+    }
     Err(Failure::join(format!("cluster {cluster:?}: {status}")).coded("RG0921").hint(hint))
 }
 

@@ -98,3 +98,15 @@ fn rust_first(world: &TestGroup, table: &mut Report) {
     assert_eq!(java_value(&java, "increment orders 1"), 2 * INCREMENTS + 1);
     table.timed("Rust leaves; the Java member continues from the same value");
 }
+
+#[test]
+#[ignore = "needs JGroups"]
+fn store_commands_suggest_the_jgroups_option() {
+    let world = TestGroup::new("tcp");
+    let _java = java(&world);
+    for (command, action) in [("counter", "get"), ("map", "list")] {
+        world
+            .command(command, &world.cluster, command, &["orders", action])
+            .expect_line("--jgroups");
+    }
+}

@@ -13,6 +13,7 @@ mod credit_limits;
 #[cfg(target_os = "linux")]
 mod discovery;
 mod field_stacks;
+mod map_replacement;
 mod maps;
 mod matrix;
 mod member;

@@ -26,7 +26,7 @@ fn text(value: &ObjectValue) -> String {
 }
 
 /// Returns the entries of a Rust replica as sorted lines, in the format of `MapMember.java`.
-fn rust_entries(map: &ReplicatedMap) -> Vec<String> {
+pub(crate) fn rust_entries(map: &ReplicatedMap) -> Vec<String> {
     let all = map.entries();
     let mut lines: Vec<String> =
         all.iter().map(|(k, v)| format!("entry {} = {}", text(k), text(v))).collect();
@@ -34,11 +34,23 @@ fn rust_entries(map: &ReplicatedMap) -> Vec<String> {
     lines
 }
 
-fn java_entries(peer: &Peer) -> Vec<String> {
+pub(crate) fn java_entries(peer: &Peer) -> Vec<String> {
     let mut lines = peer.request("list");
     lines.retain(|l| l.starts_with("entry "));
     lines.sort();
     lines
+}
+
+pub(crate) fn java_map(world: &TestGroup, name: &str) -> Peer {
+    let peer = world.java_map(name);
+    peer.expect_line("^joined");
+    peer
+}
+
+pub(crate) fn rust_map(world: &TestGroup, name: &str) -> ReplicatedMap {
+    let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
+    let map = ReplicatedMap::builder(Channel::builder(config).name(name)).unordered();
+    block_on(map.open(&world.cluster)).expect("the member joins")
 }
 
 /// Two Java and two Rust members that joined alternately.
@@ -55,11 +67,7 @@ impl MixedGroup {
         let others = if first == "java" { "rust" } else { "java" };
         for (i, kind) in [first, others, first, others].into_iter().enumerate() {
             match kind {
-                "java" => {
-                    let peer = world.java_map(&format!("J{i}"));
-                    peer.expect_line("^joined");
-                    group.java.push(peer);
-                }
+                "java" => group.java.push(java_map(world, &format!("J{i}"))),
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));
@@ -232,4 +240,73 @@ fn two_members_of_each_kind_share_a_map() {
         of.push(format!("rgroups {}", env!("CARGO_PKG_VERSION")));
         table.print(&of);
     }
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn put_all_applies_every_kind_of_map() {
+    let world = TestGroup::new("tcp");
+    let rust = rust_map(&world, "R");
+    let java = java_map(&world, "J");
+    java.request("putAllKinds");
+    assert_eq!(rust.len(), 15);
+    assert_eq!(rust_entries(&rust), java_entries(&java));
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn java_objects_survive_updates_and_state_transfer() {
+    /// The sizes of `Samples.entries()` and `Samples.keys()`.
+    const ENTRIES: usize = 19;
+    const KEYS: usize = 14;
+    let assert_has_samples = |java: &Peer| {
+        let lines = java.request("checkSamples");
+        assert!(lines.iter().any(|line| line == "wrong []"), "{lines:?}");
+    };
+    let world = TestGroup::new("tcp");
+    let first = java_map(&world, "J1");
+    first.request("putSamples");
+    let rust = rust_map(&world, "R");
+    let entries = rust.entries();
+    assert_eq!(entries.len(), ENTRIES);
+    first.request("leave");
+
+    let java = java_map(&world, "J2");
+    assert_has_samples(&java);
+    for command in ["putSamples", "putAllSamples"] {
+        java.request("removeSamples");
+        assert_eq!(rust.len(), ENTRIES - KEYS, "before {command}");
+        java.request(command);
+        assert_eq!(rust.len(), ENTRIES, "after {command}");
+    }
+    java.request("clear");
+    block_on(rust.put_all(entries.clone())).expect("applied");
+    assert_has_samples(&java);
+    java.request("clear");
+    for (key, value) in entries {
+        block_on(rust.put(key, value)).expect("applied");
+    }
+    assert_has_samples(&java);
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn update_that_cannot_be_applied_is_reported() {
+    let world = TestGroup::new("tcp");
+    let rust = world.command("map", &world.cluster, "R", &["-", "watch", "--jgroups"]);
+    rust.expect_line("no other member");
+    let java = java_map(&world, "J");
+    for (command, cause) in [
+        ("putOwnMap", "Samples$OwnMap"),
+        ("putAddress", "cannot be a Streamable"),
+        ("putStreamable", "cannot decode"),
+        ("put bytes:00 int:1", "by identity"),
+    ] {
+        java.request(command);
+        let lines = [rust.expect_line(cause), rust.expect_line(cause)];
+        for report in ["replicas of J may differ", "RG1006"] {
+            assert!(lines.iter().any(|line| line.contains(report)), "{lines:?}");
+        }
+    }
+    assert_eq!(java_entries(&java_map(&world, "J2")), ["entry bytes:00 = int:1"]);
 }

@@ -52,6 +52,9 @@ fn serve_methods(builder: ChannelBuilder) -> ChannelBuilder {
         .serve_values("isNull", |_: Caller, args: Vec<ObjectValue>| async move {
             Ok((args == [Null]).into())
         })
+        .serve_values("first", |_: Caller, args: Vec<ObjectValue>| async move {
+            args.into_iter().next().ok_or_else(no_such_arguments)
+        })
         .serve_values("nothing", |_: Caller, _: Vec<ObjectValue>| async { Ok(Null) })
         .serve_values("fail", |_: Caller, args: Vec<ObjectValue>| async move {
             match &args[..] {
@@ -96,7 +99,7 @@ impl Pair {
 }
 
 /// The RPCs that the Java member makes, and the expected output.
-const JAVA_RPCS: [(&str, &str); 9] = [
+const JAVA_RPCS: [(&str, &str); 11] = [
     ("add int:2 int:-5", "Integer -3"),
     ("twice long:1099511627776", "Long 2199023255552"),
     ("greet string:Jürgen", "String hello Jürgen"),
@@ -104,6 +107,8 @@ const JAVA_RPCS: [(&str, &str); 9] = [
     ("reverse bytes:", "bytes "),
     ("isNull null:", "Boolean true"),
     ("isNull string:x", "Boolean false"),
+    ("first object:x object:y", "String x"),
+    ("first list:x object:y", "ArrayList [x]"),
     ("nothing", "null"),
     ("fail string:broken", "exception java.lang.RuntimeException broken"),
 ];
@@ -148,6 +153,11 @@ fn rust_calls_java(pair: &Pair, table: &mut Report) {
     let list = pair.rust_calls(ValueCall::new("list"));
     assert!(matches!(list, Ok(ObjectValue::JavaSerialized(_))), "{list:?}");
     table.line("| Rust | `list` | an opaque blob |");
+    for value in ["x".into(), list.expect("a list")] {
+        let call = ValueCall::new("first").arg_as(JavaClass::Object, value.clone());
+        assert_eq!(pair.rust_calls(call.arg_as(JavaClass::Object, 1)), Ok(value));
+    }
+    table.line("| Rust | `first`, with `Object` parameters | the first argument |");
 }
 
 #[test]

@@ -318,7 +318,7 @@ fn compile_java_members(jgroups: &str, version: &'static str) -> PathBuf {
                 PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/java/{name}.java"))
             };
             let modified_at = |p: PathBuf| p.metadata().and_then(|m| m.modified()).ok();
-            let names = ["Peer", "Caller", "MapMember", "Counting"];
+            let names = ["Peer", "Caller", "MapMember", "Counting", "Samples"];
             let class = |name: &str| classes.join(format!("{name}.class"));
             if names.iter().all(|n| modified_at(class(n)) > modified_at(source(n))) {
                 return classes;

@@ -51,6 +51,10 @@ public class Caller implements Receiver {
         return text == null;
     }
 
+    public Object first(Object a, Object b) {
+        return a;
+    }
+
     public String nothing() {
         return null;
     }
@@ -93,6 +97,8 @@ public class Caller implements Receiver {
                 case "long" -> add(args, types, Long.valueOf(parts[1]), long.class);
                 case "string" -> add(args, types, parts[1], String.class);
                 case "bytes" -> add(args, types, HexFormat.of().parseHex(parts[1]), byte[].class);
+                case "object" -> add(args, types, parts[1], Object.class);
+                case "list" -> add(args, types, new ArrayList<>(List.of(parts[1])), List.class);
                 case "null" -> add(args, types, null, String.class);
                 default -> throw new IllegalArgumentException(words[i]);
             }

@@ -1,4 +1,6 @@
 import java.io.BufferedReader;
+import java.io.DataInput;
+import java.io.DataOutput;
 import java.io.InputStreamReader;
 import java.util.HashMap;
 import java.util.HexFormat;
@@ -9,6 +11,7 @@ import org.jgroups.Version;
 import org.jgroups.View;
 import org.jgroups.blocks.ReplicatedHashMap;
 import org.jgroups.util.NameCache;
+import org.jgroups.util.Streamable;
 
 /**
  * A JGroups member with a ReplicatedHashMap. Usage: {@code java MapMember CONFIG NAME CLUSTER}.
@@ -18,6 +21,10 @@ import org.jgroups.util.NameCache;
  */
 public class MapMember extends ReplicatedHashMap<Object, Object> {
     private static final long STATE_TIMEOUT = 20_000;
+    private static final long UPDATE_TIMEOUT = 5_000;
+
+    private volatile boolean isWriting = true;
+    private final Thread writer = new Thread(this::writeDistinctKeys);
 
     MapMember(JChannel channel) {
         super(channel);
@@ -40,7 +47,7 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
         System.exit(0);
     }
 
-    private void obey(String[] words) {
+    private void obey(String[] words) throws InterruptedException {
         Object[] v = new Object[words.length];
         for (int i = 1; i < words.length; i++) {
             v[i] = value(words[i]);
@@ -60,6 +67,30 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
                 }
                 putAll(all);
             }
+            case "putAllKinds" -> {
+                for (int i = 0; i < Samples.maps(0, 0).size(); i++) {
+                    putAll(Samples.maps(i, "kind").get(i));
+                }
+            }
+            case "putSamples" -> Samples.entries().forEach(this::put);
+            case "putAllSamples" -> putAll(Samples.entries());
+            case "checkSamples" -> {
+                Map<Object, Object> wrong = Samples.entries();
+                wrong.entrySet().removeIf(e -> e.getKey() instanceof String
+                        ? e.getValue().toString().equals(String.valueOf(get(e.getKey())))
+                        : e.getValue().equals(get(e.getKey())));
+                say("wrong " + wrong.keySet());
+            }
+            case "removeSamples" -> Samples.keys().forEach(key -> remove(key.second(), key.first()));
+            case "putOwnMap" -> putAll(new Samples.OwnMap());
+            case "putAddress" -> put("address", getLocalAddress());
+            case "putStreamable" -> put(new Marker(), 1);
+            case "startWriting" -> writer.start();
+            case "stopWriting" -> {
+                isWriting = false;
+                writer.join();
+            }
+            case "leave" -> stop();
             case "many" -> {
                 int times = (Integer) v[1];
                 for (int i = 0; i < times; i++) {
@@ -73,6 +104,26 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
             }
             default -> throw new IllegalArgumentException(words[0]);
         }
+    }
+
+    /** A blocking {@code put} also returns when it times out, which only its duration shows. */
+    private void writeDistinctKeys() {
+        setTimeout(UPDATE_TIMEOUT);
+        for (int i = 0; isWriting; i++) {
+            String key = getChannel().getName() + "-" + i;
+            long start = System.nanoTime();
+            put(key, 0);
+            long millis = (System.nanoTime() - start) / 1_000_000;
+            say((millis < UPDATE_TIMEOUT ? "acknowledged " : "timed out ") + key);
+        }
+    }
+
+    public static class Marker implements Streamable {
+        @Override
+        public void writeTo(DataOutput out) {}
+
+        @Override
+        public void readFrom(DataInput in) {}
     }
 
     private static void result(Object result) {

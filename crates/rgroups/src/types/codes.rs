@@ -876,8 +876,8 @@ pub const ALL: &[Code] = &[
         None,
         "failed to load a replicated map because the data fetched from another member is not a \
          map of supported values",
-        "store only Java primitive wrappers (such as Integer or Boolean), strings and byte \
-         arrays",
+        "check that every member opens the map, and that Java objects are within the decoder \
+         limits",
     ),
     code(
         "RG1003",
@@ -895,8 +895,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG1006",
         None,
-        "members have different contents for the same replicated map, and automatic repair \
-         failed",
+        "members have different contents for the same replicated map, because an update or a \
+         repair failed",
         "see the message for the members and the cause; a member that leaves and rejoins fetches \
          the map again",
     ),

@@ -8,7 +8,7 @@ use crate::common;
 use common::{Kind, TIMEOUT, config};
 use rgroups::jgroups::{Changes, LostEntry, MapError, MapEvent, ReplicatedMap};
 use rgroups::rpc::Method;
-use rgroups::{Channel, ChannelBuilder, Config, Diagnose, ObjectValue, block_on};
+use rgroups::{Channel, ChannelBuilder, Config, Diagnose, Event, Message, ObjectValue, block_on};
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
@@ -325,4 +325,20 @@ fn jgroups_map_shares_its_channel_with_rpcs_and_typed_maps() {
     let entries = |name| block_on(typed(&joiner, name).replica()).expect("loads").entries();
     assert_eq!(entries("ages"), Ok(vec![]));
     assert_eq!(entries("sizes"), Ok(vec![(7, 42)]));
+}
+
+#[test]
+fn connected_map_receives_raw_messages() {
+    let config = total_order_config(Kind::InProcess);
+    let sender = open(&config, "A");
+    let builder = ReplicatedMap::builder(Channel::builder(config));
+    let (map, mut events) = block_on(builder.connect("map")).expect("joins");
+    block_on(sender.channel().send(Message::multicast("hello"))).expect("sent");
+    block_on(sender.put("k", 1)).expect("applied");
+    assert_eq!(map.get("k"), Some(1.into()));
+    loop {
+        if let Event::Message(message) = block_on(events.next()).expect("an event") {
+            break assert_eq!(message.text(), Some("hello"));
+        }
+    }
 }

@@ -8,6 +8,7 @@ mod net;
 
 mod captures;
 mod frames;
+mod java_streams;
 mod layouts;
 mod route;
 mod runs;

@@ -33,6 +33,11 @@ pub fn extension_vectors() -> Vec<Vector> {
     read(include_str!("../../testdata/vectors/stable_payload.json"))
 }
 
+/// Returns the serialization streams that `Samples.java` wrote on Java 17.
+pub fn java_vectors() -> Vec<Vector> {
+    read(include_str!("../../testdata/vectors/java_streams.json"))
+}
+
 fn read(text: &str) -> Vec<Vector> {
     let list: Vec<Json> = serde_json::from_str(text).unwrap();
     let text = |v: &Json, key: &str| v[key].as_str().unwrap().to_string();

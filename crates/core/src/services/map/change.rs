@@ -64,13 +64,15 @@ pub enum Change {
 pub enum Unusable {
     /// The key or value is null, which JGroups' map does not allow.
     Null,
-    /// The key is a JGroups or Java object, whose equality only Java can evaluate.
+    /// The key or value is a `Streamable` or a `Class` in JGroups' encoding, which a state cannot hold.
     Object,
-    /// A non-ASCII string exceeds the capacity of its encoding (65,535 bytes).
+    /// The key or value is a serialized Java object that is malformed or exceeds a decoder limit.
+    Malformed,
+    /// A non-ASCII string exceeds the capacity of its encoding (65,534 bytes).
     TooLong,
     /// The method is unknown, or its arguments are invalid.
     Call,
-    /// The argument of `putAll` is not a `java.util.HashMap` of supported values.
+    /// The argument of `putAll` is not a readable `java.util` map.
     NoMap,
 }
 
@@ -78,12 +80,11 @@ impl fmt::Display for Unusable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Unusable::Null => "a map key or value cannot be null",
-            Unusable::Object => "a map key cannot be a JGroups or Java object",
-            Unusable::TooLong => "a string over 32,767 bytes must be ASCII to be stored in a map",
+            Unusable::Object => "a map key or value cannot be a Streamable or a Class",
+            Unusable::Malformed => "a serialized Java object is malformed or too complex",
+            Unusable::TooLong => "a string over 65,534 bytes must be ASCII",
             Unusable::Call => "unknown map method or invalid arguments",
-            Unusable::NoMap => {
-                "putAll requires a java.util.HashMap of boxed numbers, strings and byte arrays"
-            }
+            Unusable::NoMap => "the argument of putAll is not a readable java.util map",
         })
     }
 }
@@ -91,7 +92,7 @@ impl fmt::Display for Unusable {
 /// The method numbers of JGroups `ReplicatedHashMap`.
 const PUT: i16 = 1;
 const PUT_IF_ABSENT: i16 = 2;
-const PUT_ALL: i16 = 3;
+pub(super) const PUT_ALL: i16 = 3;
 const REMOVE: i16 = 4;
 const REMOVE_IF_EQUALS: i16 = 5;
 const REPLACE: i16 = 6;
@@ -160,6 +161,7 @@ impl Change {
             }
             Change::Clear => (CLEAR, vec![]),
         };
+        args.iter().try_for_each(Value::check).map_err(|_| Unusable::TooLong)?;
         Ok(MethodCall { method: Method::Numbered(method), args })
     }
 
@@ -168,7 +170,6 @@ impl Change {
         match self {
             Change::Put { key, value }
             | Change::PutIfAbsent { key, value }
-            | Change::RemoveIfEquals { key, value }
             | Change::Replace { key, value } => {
                 check_key(key)?;
                 check_value(value)
@@ -178,12 +179,32 @@ impl Change {
                 check_value(value)
             }),
             Change::Remove { key } => check_key(key),
+            // An expected value is compared, so it has the same requirements as a key.
+            Change::RemoveIfEquals { key, value } => {
+                check_key(key)?;
+                check_key(value)
+            }
             Change::ReplaceIfEquals { key, expected, value } => {
                 check_key(key)?;
-                check_value(expected)?;
+                check_key(expected)?;
                 check_value(value)
             }
             Change::Clear => Ok(()),
+        }
+    }
+
+    /// Returns whether applying the change compares a byte array, which Java does by identity.
+    pub(super) fn compares_byte_array(&self) -> bool {
+        let is_array = |value: &Value| matches!(value, Value::Bytes(_));
+        match self {
+            Change::Put { key, .. }
+            | Change::PutIfAbsent { key, .. }
+            | Change::Remove { key }
+            | Change::Replace { key, .. } => is_array(key),
+            Change::RemoveIfEquals { key, value: expected }
+            | Change::ReplaceIfEquals { key, expected, .. } => is_array(key) || is_array(expected),
+            Change::PutAll(entries) => entries.iter().any(|(key, _)| is_array(key)),
+            Change::Clear => false,
         }
     }
 
@@ -205,17 +226,17 @@ impl Change {
 
 fn check_key(key: &Value) -> Result<(), Unusable> {
     match key {
-        Value::Class(_) | Value::Streamable(_) | Value::Java(_) => Err(Unusable::Object),
+        Value::Java(_) if java_map::canonical_form(key).is_none() => Err(Unusable::Malformed),
         other => check_value(other),
     }
 }
 
-/// Validates a value. Java objects are allowed and stored opaquely, but only a JGroups member can
-/// provide the state of a map that contains them.
+/// Accepts only what a state can hold, so that a replica can always be provided to a new member.
 fn check_value(value: &Value) -> Result<(), Unusable> {
     match value {
         Value::Null => Err(Unusable::Null),
-        Value::Str(_) if !java_map::is_writable(value) => Err(Unusable::TooLong),
-        _ => Ok(()),
+        _ if java_map::is_writable(value) => Ok(()),
+        Value::Java(_) => Err(Unusable::Malformed),
+        _ => Err(Unusable::Object),
     }
 }

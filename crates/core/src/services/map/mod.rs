@@ -9,7 +9,8 @@
 //! After a merge, each member's [`Replicator`] adopts the replica of the [`surviving_partition`]
 //! (decision 037).
 //!
-//! Keys are compared by their encoding, so the int 1 and the long 1 are different keys, as in Java.
+//! Keys are compared by their [canonical form](crate::wire::java_map::canonical_form), so the
+//! int 1 and the long 1 are different keys, as in Java.
 
 mod change;
 mod merging;

@@ -1,7 +1,7 @@
 //! One member's replica of the map.
 
 use super::{Change, Unusable};
-use crate::wire::{Value, java_map};
+use crate::wire::{DecodeError, Value, java_map};
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use core::fmt;
 /// The entries of the map at one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// The entries by encoded key, which defines key identity.
+    /// The entries by the canonical form of their key.
     entries: BTreeMap<Vec<u8>, Entry>,
 }
 
@@ -55,10 +55,8 @@ pub struct Lost {
 /// The reason why a snapshot cannot be created or installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// The replica contains Java objects.
-    Objects,
-    /// The state is not a `java.util.HashMap` of supported values.
-    Unreadable,
+    /// The state is not a readable `java.util` map.
+    Unreadable(DecodeError),
     /// The state has a key or value that cannot be in a map.
     Entry(Unusable),
 }
@@ -66,13 +64,7 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotError::Objects => {
-                f.write_str("the map contains Java objects, which only Java can serialize")
-            }
-            SnapshotError::Unreadable => f.write_str(
-                "the state is not a java.util.HashMap of boxed numbers, booleans, characters, \
-                 strings and byte arrays",
-            ),
+            SnapshotError::Unreadable(why) => write!(f, "the state is not a java.util map: {why}"),
             SnapshotError::Entry(why) => f.write_str(&why.to_string()),
         }
     }
@@ -94,7 +86,7 @@ impl Replica {
     /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &Value) -> Option<&Value> {
-        self.entries.get(&encoding(key)).map(|e| &e.value)
+        self.entries.get(&java_map::canonical_form(key)?).map(|e| &e.value)
     }
 
     /// Returns all entries, in the same order at all members.
@@ -119,7 +111,7 @@ impl Replica {
             }
             Change::Remove { key } => or_null(self.set(key, None, &mut differences)),
             Change::RemoveIfEquals { key, value } => {
-                let equal = self.get(&key) == Some(&value);
+                let equal = self.get(&key).is_some_and(|current| are_equal(current, &value));
                 if equal {
                     self.set(key, None, &mut differences);
                 }
@@ -130,7 +122,7 @@ impl Replica {
                 None => Value::Null,
             },
             Change::ReplaceIfEquals { key, expected, value } => {
-                let equal = self.get(&key) == Some(&expected);
+                let equal = self.get(&key).is_some_and(|current| are_equal(current, &expected));
                 if equal {
                     self.set(key, Some(value), &mut differences);
                 }
@@ -154,7 +146,7 @@ impl Replica {
         now: Option<Value>,
         differences: &mut Vec<Difference>,
     ) -> Option<Value> {
-        let encoded_key = encoding(&key);
+        let encoded_key = java_map::canonical_form(&key)?;
         let before = match &now {
             Some(value) => {
                 self.entries.insert(encoded_key, Entry { key: key.clone(), value: value.clone() })
@@ -172,10 +164,10 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails if the replica contains values that only Java can serialize.
+    /// Fails if a change was applied that [`Change::of_call`] would have rejected.
     pub fn snapshot(&self) -> Result<Bytes, SnapshotError> {
         java_map::write(self.entries.values().map(|e| (&e.key, &e.value)))
-            .map_err(|_| SnapshotError::Objects)
+            .map_err(|_| SnapshotError::Entry(Unusable::Object))
     }
 
     /// Replaces the replica with another member's state, and returns the entries that differ.
@@ -184,7 +176,7 @@ impl Replica {
     ///
     /// Fails if the state is not a valid map. The replica is then unchanged.
     pub fn install(&mut self, state: &Bytes) -> Result<Vec<Lost>, SnapshotError> {
-        let entries = java_map::read(state).map_err(|_| SnapshotError::Unreadable)?;
+        let entries = java_map::read(state).map_err(SnapshotError::Unreadable)?;
         let all = Change::PutAll(entries);
         all.check().map_err(SnapshotError::Entry)?;
         let mut new = Replica::default();
@@ -205,7 +197,7 @@ impl Replica {
         let mut lost: Vec<Lost> = added.collect();
         for (encoded_key, old) in self.entries {
             let theirs = new.entries.get(&encoded_key).map(|e| e.value.clone());
-            if theirs.as_ref() != Some(&old.value) {
+            if !theirs.as_ref().is_some_and(|theirs| are_equal(theirs, &old.value)) {
                 lost.push(Lost { key: old.key, ours: Some(old.value), theirs });
             }
         }
@@ -213,10 +205,8 @@ impl Replica {
     }
 }
 
-fn encoding(key: &Value) -> Vec<u8> {
-    let mut out = Vec::new();
-    key.encode_stream(&mut out);
-    out
+fn are_equal(a: &Value, b: &Value) -> bool {
+    a == b || java_map::canonical_form(a).is_some_and(|a| Some(a) == java_map::canonical_form(b))
 }
 
 fn or_null(value: Option<Value>) -> Value {

@@ -1,9 +1,10 @@
 //! Applies changes to one replica, and replaces the replica after a merge or an exclusion.
 
-use super::{Change, Difference, Lost, Replica, SnapshotError, surviving_partition};
-use crate::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
+use super::change::PUT_ALL;
+use super::{Change, Difference, Lost, Replica, SnapshotError, Unusable, surviving_partition};
+use crate::services::rpc::{CallAnswer, Failure, Invocation, NotExecuted, Reply, Requested};
 use crate::types::capabilities;
-use crate::wire::{Method, MethodCall, Value};
+use crate::wire::{Method, MethodCall, Value, java_map};
 use crate::{Uuid, View};
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -99,19 +100,61 @@ impl Replicator {
             Invocation::Values(MethodCall { method: Method::Numbered(n), args })
                 if Change::methods().contains(&n) =>
             {
-                let is_object = |v: &Value| matches!(v, Value::Class(_) | Value::Streamable(_));
-                match (args.iter().any(is_object), Change::of_call(n, args)) {
-                    (true, _) => failed("a map cannot store JGroups objects"),
-                    (false, Ok(change)) => self.apply(change),
-                    (false, Err(why)) => failed(why),
-                }
+                self.execute(n, args)
             }
             Invocation::Values(_) | Invocation::Bytes { .. } => CallAnswer::NoSuchMethod,
         };
         self.pending_actions.push_back(ReplicatorAction::Answer(r.request, answer));
     }
 
+    /// Reports divergence if the request that this member did not execute was a change.
+    pub fn not_executed(&mut self, request: &NotExecuted) {
+        if !Change::methods().contains(&request.method) {
+            return;
+        }
+        let cause = match request.failure {
+            Failure::Unreadable => "cannot decode a key or value, such as a Streamable",
+            Failure::MissingFromState => "the fetched state lacks it, but has later updates",
+            _ => "too many requests are in progress",
+        };
+        self.report_divergence(|_| true, format!("failed to apply a map update: {cause}"));
+    }
+
+    /// Reports that the replicas of the other members that `differs` selects may differ from this one.
+    fn report_divergence(&mut self, differs: impl Fn(Uuid) -> bool, why: String) {
+        let members = self.view.iter().flat_map(|view| view.members.iter().copied());
+        let members = members.filter(|m| *m != self.local && differs(*m)).collect();
+        self.pending_actions.push_back(ReplicatorAction::Diverged(members, why));
+    }
+
+    fn execute(&mut self, method: i16, args: Vec<Value>) -> CallAnswer {
+        let mut streams = Vec::new();
+        for arg in &args {
+            if let Value::Java(stream) = arg {
+                streams.push(stream.clone());
+            }
+        }
+        let cause = match Change::of_call(method, args) {
+            Ok(change) => return self.apply(change),
+            // Java rejects null too, but keeps the entries of a `putAll` that precede it.
+            Err(Unusable::Null) if method != PUT_ALL => return failed(Unusable::Null),
+            Err(cause) => cause,
+        };
+        let mut why = format!("failed to apply a map update: {cause}");
+        why.extend(
+            streams.iter().filter_map(java_map::class_name).map(|c| format!(" (class {c:?})")),
+        );
+        self.report_divergence(is_java, why);
+        failed(cause)
+    }
+
     fn apply(&mut self, change: Change) -> CallAnswer {
+        if change.compares_byte_array()
+            && self.view.as_ref().is_some_and(|view| view.members.iter().copied().any(is_java))
+        {
+            let why = "a map update compares byte arrays, which Java members compare by identity";
+            self.report_divergence(is_java, why.into());
+        }
         let applied = self.replica.apply(change);
         self.pending_actions.extend(applied.differences.into_iter().map(ReplicatorAction::Changed));
         CallAnswer::Done(Reply::Value(applied.reply))
@@ -121,7 +164,7 @@ impl Replicator {
     pub fn installed(&mut self, view: &View) {
         if let Some(partition) = surviving_partition(view) {
             self.is_stale |= !partition.members.contains(&self.local);
-            let keeps = |m: &Uuid| !partition.members.contains(m) && !capabilities::is_rgroups(*m);
+            let keeps = |m: &Uuid| !partition.members.contains(m) && is_java(*m);
             let java: Vec<Uuid> = view.members.iter().copied().filter(keeps).collect();
             if !java.is_empty() {
                 let why = "JGroups members keep their own map in a merge";
@@ -210,6 +253,10 @@ impl Replicator {
         self.is_stale = false;
         self.stage = SyncPhase::InSync;
     }
+}
+
+fn is_java(member: Uuid) -> bool {
+    !capabilities::is_rgroups(member)
 }
 
 fn failed(why: impl ToString) -> CallAnswer {

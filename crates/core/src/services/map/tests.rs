@@ -111,18 +111,21 @@ fn change_round_trips_through_its_rpc() {
 #[test]
 fn invalid_entries_fail_to_encode_and_decode() {
     let java = || Value::Java(Bytes::from_static(b"\xac\xed\0\x05"));
-    let long = || text(&"ü".repeat(20_000));
+    let long = || text(&"ü".repeat(40_000));
     for (key, value, why) in [
         (Value::Null, text("v"), Some(Unusable::Null)),
         (text("k"), Value::Null, Some(Unusable::Null)),
-        (java(), text("v"), Some(Unusable::Object)),
-        (text("k"), java(), None),
-        (long(), text("v"), Some(Unusable::TooLong)),
-        (text("k"), long(), Some(Unusable::TooLong)),
+        (java(), text("v"), Some(Unusable::Malformed)),
+        (text("k"), java(), Some(Unusable::Malformed)),
+        (text("k"), Value::Class(1), Some(Unusable::Object)),
+        (pair(SHARED), pair(SHARED), None),
     ] {
         let change = Change::Put { key: key.clone(), value: value.clone() };
         assert_eq!(change.to_call().err(), why);
         assert_eq!(Change::of_call(1, vec![key, value]).err(), why);
+    }
+    for (key, value) in [(long(), text("v")), (text("k"), long())] {
+        assert_eq!(Change::Put { key, value }.to_call(), Err(Unusable::TooLong));
     }
     let one = || Value::Int(1);
     for (method, args) in [
@@ -168,17 +171,29 @@ fn invalid_state_leaves_the_replica_unchanged() {
     let null: Vec<(Value, Value)> = vec![(text("k"), Value::Null)];
     let null = java_map::write(null.iter().map(|(k, v)| (k, v))).expect("written");
     assert_eq!(r.install(&null), Err(SnapshotError::Entry(Unusable::Null)));
-    assert_eq!(r.install(&Bytes::from_static(b"x")), Err(SnapshotError::Unreadable));
+    assert!(matches!(r.install(&Bytes::from_static(b"x")), Err(SnapshotError::Unreadable(_))));
     assert_eq!(r, before);
 }
 
+/// The second element of a [`pair`]: the same string instance as the first, or an equal one.
+const SHARED: &[u8] = b"q\0\x7e\0\x02";
+const REPEATED: &[u8] = b"t\0\x01x";
+
+/// Returns a serialized array of the string "x" and `second`.
+fn pair(second: &[u8]) -> Value {
+    let start = b"\xac\xed\0\x05ur\0\x02[L\0\0\0\0\0\0\0\0\x02\0\0xp\0\0\0\x02t\0\x01x";
+    Value::Java([&start[..], second].concat().into())
+}
+
 #[test]
-fn java_objects_are_stored_but_prevent_snapshots() {
-    let mut r = Replica::default();
-    let blob = Value::Java(Bytes::from_static(b"\xac\xed\0\x05x"));
-    r.apply(Change::Put { key: text("k"), value: blob.clone() });
-    assert_eq!(r.get(&text("k")), Some(&blob));
-    assert_eq!(r.snapshot(), Err(SnapshotError::Objects));
+fn java_objects_are_compared_by_content_after_a_state_transfer() {
+    let mut provider = Replica::default();
+    provider.apply(Change::Put { key: pair(SHARED), value: pair(SHARED) });
+    let mut joiner = Replica::default();
+    joiner.install(&provider.snapshot().expect("a state")).expect("a map");
+    assert_eq!(joiner, provider);
+    joiner.apply(Change::RemoveIfEquals { key: pair(REPEATED), value: pair(REPEATED) });
+    assert!(joiner.is_empty());
 }
 
 fn merged(members: &[u64], partitions: &[&[u64]]) -> View {

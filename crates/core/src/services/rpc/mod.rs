@@ -240,6 +240,18 @@ pub enum CallAnswer {
     NoSuchMethod,
 }
 
+/// The notice of a request for a numbered method that was refused without reaching the application.
+/// Other targets may have executed it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotExecuted {
+    /// The caller.
+    pub from: Uuid,
+    /// The method number.
+    pub method: i16,
+    /// The response that the caller was given.
+    pub failure: Failure,
+}
+
 /// The notice of a request for the application to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requested {

@@ -12,7 +12,8 @@ use super::client::correlator;
 use super::forms::PayloadFormat;
 use super::seen::RequestDeduplicator;
 use super::{
-    CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested, Respond, SERVICE, forms,
+    CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, NotExecuted, Reply, Requested, Respond,
+    SERVICE, forms,
 };
 use crate::stack::size;
 use crate::types::capabilities;
@@ -114,23 +115,26 @@ impl RpcServer {
         }
         let (payload_format, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
         let caller = Caller { member: from, id: header.request, payload_format, flags: m.flags };
+        if m.hints.contains(Hints::IN_STATE) {
+            return caller.finish(m.receipt, CallAnswer::Failed(Failure::CoveredByState), cx);
+        }
         let Some(forms::Request { invocation, remaining, headers }) = read else {
             self.counters.unreadable += 1;
-            return caller.finish(m.receipt, CallAnswer::Failed(Failure::Unreadable), cx);
+            let method = match &m.body {
+                Body::Object(Some(object)) => wire::MethodCall::number_of(object),
+                _ => None,
+            };
+            return caller.refuse(m.receipt, method, Failure::Unreadable, cx);
         };
-        let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
-        if m.hints.intersects(replaced) {
-            let included = m.hints.contains(Hints::IN_STATE);
-            let failure =
-                if included { Failure::CoveredByState } else { Failure::MissingFromState };
-            return caller.finish(m.receipt, CallAnswer::Failed(failure), cx);
+        if m.hints.contains(Hints::MISSING_FROM_STATE) {
+            return caller.refuse(m.receipt, invocation.number(), Failure::MissingFromState, cx);
         }
         let bytes = m.length() as u64;
         if m.receipt.pool == Pool::Exempt {
             let fits = self.exempt == 0 || self.exempt_bytes + bytes <= MAX_RUNNING_BYTES;
             if self.exempt >= MAX_RUNNING || !fits {
                 self.counters.overloaded += 1;
-                return caller.finish(m.receipt, CallAnswer::Failed(Failure::Overloaded), cx);
+                return caller.refuse(m.receipt, invocation.number(), Failure::Overloaded, cx);
             }
             self.exempt += 1;
             self.exempt_bytes += bytes;
@@ -263,6 +267,22 @@ fn disposition_of(answer: &CallAnswer) -> Disposition {
 }
 
 impl Caller {
+    /// Responds with `failure`, and emits [`NotExecuted`] if the method has a number.
+    #[cold]
+    fn refuse(
+        self,
+        receipt: Receipt,
+        method: Option<i16>,
+        failure: Failure,
+        cx: &mut Cx<'_>,
+    ) -> Option<LocalResponse> {
+        if let Some(method) = method {
+            let notice = NotExecuted { from: self.member, method, failure: failure.clone() };
+            cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, notice)));
+        }
+        self.finish(receipt, CallAnswer::Failed(failure), cx)
+    }
+
     /// Consumes the request and responds to it.
     fn finish(
         self,

@@ -458,7 +458,7 @@ fn pending_rpc_counts_as_a_pending_operation() {
 }
 
 fn values() -> MethodCall {
-    let method = Method::Named { name: "add".into(), types: vec![11] };
+    let method = Method::Named { name: "add".into(), types: vec![Value::Class(11)] };
     MethodCall { method, args: vec![Value::Int(1)] }
 }
 

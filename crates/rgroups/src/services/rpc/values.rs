@@ -1,7 +1,7 @@
 //! RPCs in the JGroups value encoding.
 
 use crate::ObjectValue;
-use rgroups_core::wire::{Method, MethodCall};
+use rgroups_core::wire::{Method, MethodCall, Value, method_call};
 
 /// The name or number that identifies a method.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -54,6 +54,17 @@ pub enum JavaClass {
     BoxedShort = 16,
     String = 17,
     ByteArray = 18,
+    /// `java.lang.Object`, which is also the erasure of an unbounded type parameter.
+    Object,
+}
+
+impl JavaClass {
+    fn into_wire(self) -> Value {
+        match self {
+            JavaClass::Object => method_call::object_class(),
+            tagged => Value::Class(tagged as u8),
+        }
+    }
 }
 
 /// A method and its arguments, compatible with a JGroups `RpcDispatcher` (JGroups `MethodCall`).
@@ -70,7 +81,7 @@ pub enum JavaClass {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValueCall {
     method: MethodName,
-    types: Vec<u8>,
+    types: Vec<Value>,
     args: Vec<ObjectValue>,
 }
 
@@ -83,7 +94,7 @@ impl ValueCall {
     /// Appends an argument and infers its parameter type.
     ///
     /// The primitive type is used where there is one, such as `int` for [`ObjectValue::Int`]. Null
-    /// is typed as `String`.
+    /// is typed as `String`, and a serialized Java object as `Object`.
     #[must_use]
     pub fn arg(self, value: impl Into<ObjectValue>) -> Self {
         let value = value.into();
@@ -97,13 +108,11 @@ impl ValueCall {
             ObjectValue::Float(_) => JavaClass::Float,
             ObjectValue::Double(_) => JavaClass::Double,
             ObjectValue::ByteArray(_) => JavaClass::ByteArray,
+            ObjectValue::JavaSerialized(_) => JavaClass::Object,
             // `JavaClass` has no variant for these values, so they are declared as `String`. A Java
             // method with a parameter of any other class cannot be found by name; call it by its
             // number (`MethodName::Numbered`).
-            ObjectValue::Null
-            | ObjectValue::Str(_)
-            | ObjectValue::JavaSerialized(_)
-            | ObjectValue::JGroups(_) => JavaClass::String,
+            ObjectValue::Null | ObjectValue::Str(_) | ObjectValue::JGroups(_) => JavaClass::String,
         };
         self.arg_as(class, value)
     }
@@ -111,7 +120,7 @@ impl ValueCall {
     /// Appends an argument with an explicit parameter type.
     #[must_use]
     pub fn arg_as(mut self, class: JavaClass, value: impl Into<ObjectValue>) -> Self {
-        self.types.push(class as u8);
+        self.types.push(class.into_wire());
         self.args.push(value.into());
         self
     }

@@ -16,7 +16,7 @@ use crate::channel::ChannelBuilder;
 use crate::coop;
 use crate::services::rpc::{CallOptions, Responses, Targets, invoke};
 use crate::types::error::CloseError;
-use crate::{Channel, ObjectValue};
+use crate::{Channel, Events, ObjectValue};
 
 /// The default timeout of a change or state transfer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Reads use the local replica. A change is applied by every member, and its future resolves when all
 /// have applied it. Keys and values are numbers, booleans, characters, strings and byte arrays; Java
-/// compares byte arrays by identity, so they do not work as keys there.
+/// compares byte arrays by identity, so they do not work as keys there. Objects of other Java classes
+/// are [`ObjectValue::JavaSerialized`], and are equal if their classes and serialized fields are. A
+/// change that this member cannot apply raises [`MapEvent::Diverged`](super::MapEvent::Diverged).
 ///
 /// ```
 /// use rgroups::jgroups::ReplicatedMap;
@@ -101,6 +103,16 @@ impl MapBuilder {
     /// # Cancel safety
     /// Dropping the future cancels the join.
     pub async fn open(self, cluster: &str) -> Result<ReplicatedMap, MapError> {
+        let (map, _events) = self.connect(cluster).await?;
+        Ok(map)
+    }
+
+    /// Like [`open`](Self::open), and also returns the channel's [`Events`], which the application
+    /// must read or drop.
+    ///
+    /// They contain the raw multicasts that follow the fetched state. The map handles its own
+    /// changes and all state requests.
+    pub async fn connect(self, cluster: &str) -> Result<(ReplicatedMap, Events), MapError> {
         let Self { mut channel, timeout, ordered } = self;
         // Changes are multicast RPCs, which an administrative member would ignore.
         channel.is_administrative = false;
@@ -109,7 +121,7 @@ impl MapBuilder {
             return Err(MapError::NoTotalOrder);
         }
         let mut started = None;
-        let (channel, _events, state) = channel
+        let (channel, events, state) = channel
             .connect_prepared(cluster, timeout, |channel| {
                 let replica = MapReplica::start(channel.shared(), timeout)?;
                 channel.shared().services.insert(Arc::clone(&replica));
@@ -127,7 +139,7 @@ impl MapBuilder {
                 replicator.fetch_failed("there is no other member".to_owned())
             });
         }
-        Ok(ReplicatedMap { channel, replica, timeout })
+        Ok((ReplicatedMap { channel, replica, timeout }, events))
     }
 }
 

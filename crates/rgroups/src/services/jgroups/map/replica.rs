@@ -38,6 +38,8 @@ struct Content {
     replicator: Replicator,
     /// The reason why the last fetched state could not be installed.
     unusable: Option<String>,
+    /// The last cause of divergence that was logged in this view. Every update may repeat it.
+    logged: Option<String>,
 }
 
 type Subscribers = Vec<Weak<Watch<EventQueue>>>;
@@ -59,6 +61,7 @@ impl MapReplica {
             content: Mutex::new(Content {
                 replicator: Replicator::new(shared.local.0),
                 unusable: None,
+                logged: None,
             }),
             subscribers: Mutex::new(Some(Vec::new())),
             jobs,
@@ -113,6 +116,12 @@ impl MapReplica {
         let mut content = self.lock();
         input(&mut content.replicator);
         while let Some(action) = content.replicator.poll() {
+            if let ReplicatorAction::Diverged(_, why) = &action
+                && content.logged.as_ref() != Some(why)
+            {
+                log!(warn, shared, code = "RG1006"; "{why}");
+                content.logged = Some(why.clone());
+            }
             self.perform(shared, action);
         }
     }
@@ -138,7 +147,6 @@ impl MapReplica {
                 self.publish(MapEvent::Merged { survivors: addresses(survivors), lost });
             }
             ReplicatorAction::Diverged(members, why) => {
-                log!(warn, shared, code = "RG1006"; "{why}");
                 self.publish(MapEvent::Diverged { members: addresses(members), why });
             }
         }
@@ -162,6 +170,9 @@ impl MapReplica {
 
 impl Service for MapReplica {
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
+        if let Some(request) = notice.body.get() {
+            self.drive(shared, |replicator| replicator.not_executed(request));
+        }
         if !notice.body.get().is_some_and(Replicator::handles) {
             return Some(notice);
         }
@@ -171,6 +182,7 @@ impl Service for MapReplica {
     }
 
     fn on_membership(&self, shared: &Shared, event: &AppEvent) {
+        self.lock().logged = None;
         self.drive(shared, |replicator| match event {
             AppEvent::View(view) => replicator.installed(view),
             AppEvent::Rejoining { .. } => replicator.excluded(),
