@@ -1,14 +1,14 @@
 //! Replaces the members of a map one at a time, from Java to Rust and back, while all of them write.
 
 use crate::maps::{java_entries, java_map, rust_entries, rust_map};
-use crate::peer::Peer;
+use crate::peer::{Peer, TIMEOUT};
 use crate::test_group::TestGroup;
 use rgroups::block_on;
-use rgroups::jgroups::ReplicatedMap;
+use rgroups::jgroups::{MapError, ReplicatedMap};
 use std::collections::VecDeque;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A member that puts distinct keys with blocking updates.
 enum Writer {
@@ -39,7 +39,10 @@ impl Writer {
                 let key = format!("{name}-{i}");
                 match block_on(writer.put(key.as_str(), 0)) {
                     Ok(_) => acknowledged.push(key),
-                    Err(why) => println!("{key}: {why}"),
+                    // A joining Java member does not answer the updates that its state covers.
+                    Err(MapError::Unconfirmed { missing })
+                        if missing.iter().all(|(m, _)| !m.is_rgroups()) => {}
+                    Err(why) => panic!("{key}: {why}"),
                 }
             }
             acknowledged
@@ -47,7 +50,7 @@ impl Writer {
         Self::Rust { map, stop, thread }
     }
 
-    /// Stops writing, and appends the keys that all members have acknowledged.
+    /// Stops writing, and appends the keys whose `put` has succeeded.
     fn stop(self, acknowledged: &mut Vec<String>) -> Replica {
         match self {
             Self::Java(java) => {
@@ -121,5 +124,23 @@ fn replacing_members_loses_no_acknowledged_entry() {
 fn replacing_sequencers_loses_no_acknowledged_entry() {
     for transport in ["udp", "tcp"] {
         replace_all_members(&TestGroup::new(transport).with_total_order());
+    }
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn member_that_joins_between_the_fragments_of_an_update_gets_it() {
+    for world in [TestGroup::new("udp"), TestGroup::new("tcp").with_total_order()] {
+        let java = java_map(&world, "J");
+        java.request("beginLargePut");
+        // Let the Java member deliver the first fragment, so that the join comes after it.
+        thread::sleep(Duration::from_millis(500));
+        let rust = rust_map(&world, "R");
+        java.request("finishLargePut");
+        let end = Instant::now() + TIMEOUT;
+        while rust.get("large").is_none() {
+            assert!(Instant::now() < end, "the entry is lost on {}", world.stack);
+            thread::sleep(Duration::from_millis(20));
+        }
     }
 }

@@ -6,10 +6,16 @@ import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.Map;
 import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
 import org.jgroups.JChannel;
+import org.jgroups.Message;
 import org.jgroups.Version;
 import org.jgroups.View;
 import org.jgroups.blocks.ReplicatedHashMap;
+import org.jgroups.protocols.FRAG2;
+import org.jgroups.protocols.FragHeader;
+import org.jgroups.stack.Protocol;
+import org.jgroups.stack.ProtocolStack;
 import org.jgroups.util.NameCache;
 import org.jgroups.util.Streamable;
 
@@ -23,6 +29,7 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
     private static final long STATE_TIMEOUT = 20_000;
     private static final long UPDATE_TIMEOUT = 5_000;
 
+    private final FragmentGate gate = new FragmentGate();
     private volatile boolean isWriting = true;
     private final Thread writer = new Thread(this::writeDistinctKeys);
 
@@ -47,7 +54,7 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
         System.exit(0);
     }
 
-    private void obey(String[] words) throws InterruptedException {
+    private void obey(String[] words) throws Exception {
         Object[] v = new Object[words.length];
         for (int i = 1; i < words.length; i++) {
             v[i] = value(words[i]);
@@ -90,6 +97,12 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
                 isWriting = false;
                 writer.join();
             }
+            case "beginLargePut" -> {
+                getChannel().getProtocolStack().insertProtocol(gate, ProtocolStack.Position.BELOW, FRAG2.class);
+                new Thread(() -> put("large", new byte[100_000])).start();
+                gate.reached.join();
+            }
+            case "finishLargePut" -> gate.opened.complete(null);
             case "leave" -> stop();
             case "many" -> {
                 int times = (Integer) v[1];
@@ -106,15 +119,29 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
         }
     }
 
-    /** A blocking {@code put} also returns when it times out, which only its duration shows. */
+    /** A blocking {@code put} also returns when it times out, so an application counts both alike. */
     private void writeDistinctKeys() {
         setTimeout(UPDATE_TIMEOUT);
         for (int i = 0; isWriting; i++) {
             String key = getChannel().getName() + "-" + i;
-            long start = System.nanoTime();
             put(key, 0);
-            long millis = (System.nanoTime() - start) / 1_000_000;
-            say((millis < UPDATE_TIMEOUT ? "acknowledged " : "timed out ") + key);
+            say("acknowledged " + key);
+        }
+    }
+
+    /** Holds back the second fragment of a message until it is opened, as a lack of credit would. */
+    static class FragmentGate extends Protocol {
+        final CompletableFuture<Void> reached = new CompletableFuture<>();
+        final CompletableFuture<Void> opened = new CompletableFuture<>();
+
+        @Override
+        public Object down(Message message) {
+            FragHeader header = message.getHeader(up_prot.getId());
+            if (header != null && header.frag_id == 1) {
+                reached.complete(null);
+                opened.join();
+            }
+            return down_prot.down(message);
         }
     }
 

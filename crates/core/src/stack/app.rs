@@ -290,7 +290,7 @@ pub enum AppEvent {
         of: Uuid,
     },
     /// Multicasts were dropped because the fetched state lacks them and contains later ones of the
-    /// same sender.
+    /// same sender, or lacks one whose first fragments this member has missed.
     MissingFromState {
         /// Their sender.
         from: Uuid,

@@ -350,6 +350,14 @@ pub enum StateEvent {
         /// The sequence number of the last one.
         last: i64,
     },
+    /// Up, from fragmentation to state transfer: a JGroups member's multicast has ended whose first
+    /// fragment was sent before this member joined. JGroups does not repeat fragments.
+    MissedFragments {
+        /// The member that sent it.
+        author: Uuid,
+        /// The stream and sequence number of its last fragment.
+        last: (Uuid, i64),
+    },
     /// Up, from SEQUENCER to state transfer: a message was ordered again and is not delivered, because
     /// this member has delivered it before.
     OrderedAgain {

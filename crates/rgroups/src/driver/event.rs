@@ -70,7 +70,8 @@ pub enum Event {
     /// control. The event follows the messages that were queued at the time.
     ///
     /// It is also raised for multicasts that a fetched state lacks although it contains later ones
-    /// of the same sender, because they can no longer be delivered in order.
+    /// of the same sender, because they can no longer be delivered in order, and for a Java member's
+    /// multicast that the state lacks and whose first fragments preceded this member's join.
     MessagesDropped {
         /// The sender of the dropped messages.
         from: Address,

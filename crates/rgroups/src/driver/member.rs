@@ -576,6 +576,9 @@ impl Member {
         if let AppEvent::View(_) | AppEvent::Rejoining { .. } = ev {
             self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
         }
+        if let AppEvent::MissingFromState { .. } | AppEvent::Dropped { .. } = ev {
+            self.shared.services.all().iter().for_each(|s| s.on_loss(&self.shared, &ev));
+        }
         match ev {
             AppEvent::View(v) => self.install(now, &v),
             AppEvent::Deliver(_) | AppEvent::Resolved { .. } | AppEvent::Notice(_) => {

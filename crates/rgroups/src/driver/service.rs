@@ -20,6 +20,9 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Observes a view or an exclusion.
     fn on_membership(&self, _shared: &Shared, _event: &AppEvent) {}
 
+    /// Observes [`AppEvent::MissingFromState`] or [`AppEvent::Dropped`].
+    fn on_loss(&self, _shared: &Shared, _event: &AppEvent) {}
+
     /// Handles a request for the channel's state, or returns it for the application.
     fn provide_state(&self, responder: StateResponder) -> Option<StateResponder> {
         Some(responder)

@@ -405,6 +405,12 @@ impl Assembler {
             && self.senders.values().all(|s| s.incomplete.is_empty())
     }
 
+    /// Returns whether the first fragment of the message that `f` belongs to has not arrived.
+    pub(super) fn lacks_first_fragment(&self, src: Uuid, f: FragHeader) -> bool {
+        let assembly = self.senders.get(&src).and_then(|sender| sender.incomplete.get(&f.id));
+        f.frag > 0 && assembly.is_none_or(|assembly| assembly.first.is_none())
+    }
+
     /// Returns the buffered bytes of one sender's incomplete messages.
     pub(super) fn bytes_of(&self, m: Uuid) -> u64 {
         self.senders.get(&m).map_or(0, |s| s.incomplete.values().map(Assembly::bytes).sum())

@@ -27,11 +27,12 @@ pub(crate) use split::is_cancellation;
 use crate::stack::query::StreamPosition;
 use crate::stack::size;
 use crate::types::batch::ProtIdSet;
+use crate::types::capabilities;
 use crate::wire::Hints;
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, MembershipEvent,
-    Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec, Traffic,
-    wire,
+    Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec,
+    StateEvent, Traffic, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -133,6 +134,14 @@ impl Frag2 {
                 continue;
             };
             self.fragments_received += 1;
+            if f.frag.checked_add(1) == Some(f.total)
+                && !capabilities::is_rgroups(src)
+                && !m.has(wire::Flags::OOB)
+                && self.assembler.lacks_first_fragment(src, f)
+                && let Some(last) = m.numbered(src)
+            {
+                cx.raise(Dir::Up, StateEvent::MissedFragments { author: src, last });
+            }
             let original = if own { self.loopback_originals.get(&f.id) } else { None };
             // A reassembled message has the sequence number of its last fragment. If that fragment
             // does not complete a message, its sequence number is reported to the layers above as

@@ -509,6 +509,16 @@ impl StateTransfer {
         }
     }
 
+    /// Reports a multicast that cannot be reassembled, unless the fetched state contains it. A
+    /// JGroups provider takes its snapshot without waiting for the last fragment.
+    pub(super) fn missed_fragments(&mut self, author: Uuid, last: (Uuid, i64), cx: &mut Cx<'_>) {
+        if let Fetch::Fetching(fetching) = &mut self.fetch {
+            fetching.held.missed_fragments(author, last);
+        } else if self.counters.states_received > 0 && !self.state_filter.covers(last) {
+            report_missing(author, 1, cx);
+        }
+    }
+
     /// Delivers the held messages and views in order, without the messages that the state contains.
     fn release(&mut self, held: FetchBuffer, cx: &mut Cx<'_>) {
         for item in held.into_items() {
@@ -520,6 +530,7 @@ impl StateTransfer {
                     cx.deliver_up(batch);
                 }
                 Item::View(view) => cx.raise(Dir::Up, MembershipEvent::View(view)),
+                Item::MissedFragments(author, last) => self.missed_fragments(author, last, cx),
                 Item::OrderedAgain(author, seqno) => self.ordered_again(author, seqno, cx),
             }
         }

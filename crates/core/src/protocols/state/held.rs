@@ -23,6 +23,8 @@ pub(super) enum Item {
     /// The original sender and its seqno of a message that the sequencer ordered a second time. See
     /// [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
     OrderedAgain(Uuid, i64),
+    /// See [`StateEvent::MissedFragments`](crate::StateEvent::MissedFragments).
+    MissedFragments(Uuid, (Uuid, i64)),
 }
 
 /// The queue of held messages and views. Messages with flow control do not count towards its limit,
@@ -42,6 +44,10 @@ impl FetchBuffer {
 
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64) {
         self.items.push_back(Item::OrderedAgain(author, seqno));
+    }
+
+    pub(super) fn missed_fragments(&mut self, author: Uuid, last: (Uuid, i64)) {
+        self.items.push_back(Item::MissedFragments(author, last));
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {
@@ -90,7 +96,7 @@ impl FetchBuffer {
             .rposition(|i| matches!(i, Item::View(v) if matches!(v.peer(peer), Joined | Reunited)));
         let batches = self.items.iter().take(arrival.unwrap_or(0)).filter_map(|item| match item {
             Item::Messages(batch) => Some(batch.messages()),
-            Item::View(_) | Item::OrderedAgain(..) => None,
+            Item::View(_) | Item::OrderedAgain(..) | Item::MissedFragments(..) => None,
         });
         batches
             .flatten()
@@ -167,6 +173,11 @@ impl FetchedStateFilter {
             }
         }
         delivered
+    }
+
+    /// Returns whether a multicast that has just arrived is within the boundary of the state.
+    pub(super) fn covers(&self, (of, seqno): (Uuid, i64)) -> bool {
+        self.highest_in_state.get(&of).is_some_and(|highest| seqno <= *highest)
     }
 
     /// Returns whether messages of `src` must still be checked against the state.

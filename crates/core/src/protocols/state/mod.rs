@@ -252,6 +252,10 @@ impl Protocol for StateTransfer {
                 self.state_filter.skip(*of, *after, *last);
                 Flow::Stop
             }
+            (Dir::Up, Event::State(StateEvent::MissedFragments { author, last })) => {
+                self.missed_fragments(*author, *last, cx);
+                Flow::Stop
+            }
             (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno })) => {
                 self.ordered_again(*author, *seqno, cx);
                 Flow::Stop

@@ -32,7 +32,8 @@ pub enum ReplicatorAction {
 /// The progress of adopting the surviving replica in the current view.
 #[derive(Debug)]
 enum SyncPhase {
-    /// A view was installed. The replica is chosen when any running fetch has ended.
+    /// A view was installed, or a change was missed. The replica is chosen when
+    /// any running fetch has ended.
     ViewInstalled,
     /// Fetching the state from each source in succession, with the reasons for the failures so far.
     Fetching(Vec<String>),
@@ -50,8 +51,11 @@ pub struct Replicator {
     stage: SyncPhase,
     /// Whether a fetch is in progress, possibly from an earlier view.
     fetch_running: bool,
-    /// Whether the replica must be replaced, because this member was excluded or lost a merge.
+    /// Whether the replica must be replaced, because this member was excluded, lost a merge or
+    /// missed a change.
     is_stale: bool,
+    /// Whether this member has seen a merge, after which not every member has the surviving replica.
+    has_merged: bool,
     /// The surviving partition of a merge that has not been reported to the application yet.
     merged: Option<Vec<Uuid>>,
     /// The members that have the surviving replica. Empty during the initial fetch.
@@ -71,6 +75,7 @@ impl Replicator {
             stage: SyncPhase::ViewInstalled,
             fetch_running: true,
             is_stale: false,
+            has_merged: false,
             merged: None,
             sources: Vec::new(),
             pending_actions: VecDeque::new(),
@@ -170,6 +175,7 @@ impl Replicator {
                 let why = "JGroups members keep their own map in a merge";
                 self.pending_actions.push_back(ReplicatorAction::Diverged(java, why.into()));
             }
+            self.has_merged = true;
             self.merged = Some(partition.members);
         }
         self.view = Some(view.clone());
@@ -180,6 +186,23 @@ impl Replicator {
     /// Marks the replica as stale, because this member was excluded and is rejoining.
     pub fn excluded(&mut self) {
         self.is_stale = true;
+    }
+
+    /// Handles a multicast of `author` that is neither in the fetched state nor delivered. If the
+    /// author is a JGroups member, which repeats nothing for new members, fetches the state again.
+    /// Otherwise, or after a merge, reports divergence.
+    pub fn missing_from_state(&mut self, author: Uuid) {
+        if !is_java(author) || self.has_merged {
+            return self.message_dropped();
+        }
+        self.is_stale = true;
+        self.stage = SyncPhase::ViewInstalled;
+        self.advance();
+    }
+
+    /// Reports divergence, because a message that this member never gets may have been a change.
+    pub fn message_dropped(&mut self) {
+        self.report_divergence(|_| true, "missed a message that may be a map update".into());
     }
 
     /// Installs the fetched state. Call this at the state's position among the requests and views.

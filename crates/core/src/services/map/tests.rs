@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::View;
+use crate::services::rpc::{Failure, NotExecuted};
 use crate::testing::test_stack::id;
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::string::ToString;
@@ -194,6 +195,43 @@ fn java_objects_are_compared_by_content_after_a_state_transfer() {
     assert_eq!(joiner, provider);
     joiner.apply(Change::RemoveIfEquals { key: pair(REPEATED), value: pair(REPEATED) });
     assert!(joiner.is_empty());
+}
+
+/// Returns the replicator of an rgroups member that has fetched the state of the Java member 1.
+fn joined() -> Replicator {
+    let local = crate::testing::cluster::rgroups_uuid(2);
+    let mut replicator = Replicator::new(local);
+    replicator.installed(&View::new(1, id(1), [id(1), local]));
+    replicator.take(&with(&[]).snapshot().expect("a state")).expect("a map");
+    replicator
+}
+
+#[test]
+fn update_missing_from_a_java_state_is_fetched() {
+    let mut replicator = joined();
+    replicator.missing_from_state(id(1));
+    assert!(matches!(replicator.poll(), Some(ReplicatorAction::Fetch(from)) if from == id(1)));
+}
+
+#[test]
+fn missing_update_is_not_fetched_from_the_loser_of_a_merge() {
+    let mut replicator = Replicator::new(id(2));
+    replicator.fetch_failed("alone".into());
+    replicator.installed(&merged(&[1, 2, 3], &[&[1], &[2, 3]]));
+    while replicator.poll().is_some() {}
+    replicator.missing_from_state(id(1));
+    assert!(matches!(replicator.poll(), Some(ReplicatorAction::Diverged(..))));
+    assert!(replicator.poll().is_none());
+}
+
+#[test]
+fn only_refused_changes_are_divergence() {
+    let mut replicator = joined();
+    let refused = |method| NotExecuted { from: id(1), method, failure: Failure::Unreadable };
+    replicator.not_executed(&refused(9));
+    assert!(replicator.poll().is_none());
+    replicator.not_executed(&refused(8));
+    assert!(matches!(replicator.poll(), Some(ReplicatorAction::Diverged(of, _)) if of == [id(1)]));
 }
 
 fn merged(members: &[u64], partitions: &[&[u64]]) -> View {

@@ -53,6 +53,10 @@ const IN_STATE: u8 = 4;
 const MISSING_FROM_STATE: u8 = 5;
 const SHUTTING_DOWN: u8 = 6;
 const TYPED_ERROR: u8 = 7;
+/// The exception message that stands for [`Failure::CoveredByState`] in the JGroups formats, which
+/// rgroups members also use with each other when an RPC has a JGroups target.
+const IN_STATE_TEXT: &str =
+    "not executed: the state that this member fetched already contains the effect";
 
 /// Encodes the payload of a request. The caller must have checked that `payload_format` can express `invocation`.
 pub(crate) fn write_request(
@@ -271,10 +275,7 @@ fn exception(answer: &CallAnswer) -> Value {
         CallAnswer::Failed(Failure::Unreadable) => {
             (JavaException::Runtime, "failed to decode the request: not a MethodCall with values")
         }
-        CallAnswer::Failed(Failure::CoveredByState) => (
-            JavaException::Runtime,
-            "not executed: the state that this member fetched already contains the effect",
-        ),
+        CallAnswer::Failed(Failure::CoveredByState) => (JavaException::Runtime, IN_STATE_TEXT),
         CallAnswer::Failed(Failure::MissingFromState) => (
             JavaException::Runtime,
             "not executed: the state that this member fetched lacks the RPC",
@@ -338,6 +339,9 @@ pub(crate) fn read_response(
         return Some(CallAnswer::NoSuchMethod);
     }
     let message = thrown.and_then(|t| t.message).unwrap_or_else(|| "no message".to_string());
+    if message == IN_STATE_TEXT {
+        return Some(CallAnswer::Failed(Failure::CoveredByState));
+    }
     Some(CallAnswer::Failed(Failure::Error { class, message }))
 }
 

@@ -478,6 +478,14 @@ fn jgroups_members_are_called_with_values_only() {
 }
 
 #[test]
+fn covered_by_state_survives_the_jgroups_format() {
+    let format = super::forms::PayloadFormat::Object;
+    let covered = CallAnswer::Failed(Failure::CoveredByState);
+    let (kind, body) = super::forms::write_response(&covered, format);
+    assert_eq!(super::forms::read_response(format, kind, &body), Some(covered));
+}
+
+#[test]
 fn native_request_is_not_multicast_in_a_mixed_view() {
     for (third, multicast) in [(id(3), false), (rgroups_uuid(3), true)] {
         let mut c = cluster_of(vec![rgroups_uuid(1), rgroups_uuid(2), third]);

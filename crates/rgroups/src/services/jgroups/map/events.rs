@@ -30,8 +30,8 @@ pub enum MapEvent {
         /// The removed value.
         before: ObjectValue,
     },
-    /// Partitions merged, or this member rejoined after an exclusion. One replica was
-    /// chosen to survive.
+    /// Partitions merged, or this member rejoined after an exclusion or found that its fetched state
+    /// lacks a message. One replica was chosen to survive.
     Merged {
         /// The members whose replica survives.
         survivors: Vec<Address>,

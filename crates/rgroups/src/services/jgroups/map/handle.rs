@@ -111,7 +111,9 @@ impl MapBuilder {
     /// must read or drop.
     ///
     /// They contain the raw multicasts that follow the fetched state. The map handles its own
-    /// changes and all state requests.
+    /// changes and all state requests. When it fetches a state again, as
+    /// [`MapEvent::Merged`](super::MapEvent::Merged) reports, the raw multicasts that arrive meanwhile
+    /// and precede that state are discarded.
     pub async fn connect(self, cluster: &str) -> Result<(ReplicatedMap, Events), MapError> {
         let Self { mut channel, timeout, ordered } = self;
         // Changes are multicast RPCs, which an administrative member would ignore.

@@ -190,6 +190,13 @@ impl Service for MapReplica {
         });
     }
 
+    fn on_loss(&self, shared: &Shared, event: &AppEvent) {
+        self.drive(shared, |replicator| match event {
+            AppEvent::MissingFromState { from, .. } => replicator.missing_from_state(*from),
+            _ => replicator.message_dropped(),
+        });
+    }
+
     /// The snapshot contains exactly the changes that were applied so far.
     fn provide_state(&self, responder: StateResponder) -> Option<StateResponder> {
         match self.read(Replica::snapshot) {
