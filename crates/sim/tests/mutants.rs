@@ -152,3 +152,9 @@ fn divergent_total_order_is_detected() {
 fn stability_that_restarts_prevent_is_detected() {
     assert!(is_detected(Mutant::StableNotResumed, Profile::Restarts));
 }
+
+#[test]
+fn request_to_an_unlisted_address_is_detected() {
+    let run_spec = RunSpec { few_seeds: true, ..RunSpec::new(Profile::Churn, 5) };
+    assert!(is_detected_with(Mutant::DiscoveryUnscoped, run_spec));
+}

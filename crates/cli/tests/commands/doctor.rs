@@ -326,8 +326,7 @@ fn against(theirs: [&str; 3], ours: [&str; 3], extra_args: &[&str]) -> CommandOu
     let mut member = common::Proc::start(&["--json", "chat", "demo", "-n", "A", "-c", &theirs]);
     member.view(TIMEOUT, &["A"]);
     let doctor = ["--json", "doctor", "--cluster=demo", "--listen=1s", "-c", &ours];
-    // A joiner that rejects the coordinator's responses gives up after 30 s.
-    common::Proc::start(&[&doctor, extra_args].concat()).wait(3 * TIMEOUT)
+    common::Proc::start(&[&doctor, extra_args].concat()).wait(TIMEOUT)
 }
 
 #[test]
@@ -369,15 +368,20 @@ fn join_names_a_security_protocol_that_only_one_side_runs() {
     );
     let other_key = encrypt.replace("MYKEY", "other");
     let auth = "<AUTH auth_class='org.jgroups.auth.RegexMembership' auth_token.match_string='.*'/>";
-    for (theirs, ours, expected) in [
+    let cases = [
         ([&*encrypt, "", ""], [""; 3], "the group runs SYM_ENCRYPT"),
         ([&*encrypt, "", ""], [&*other_key, "", ""], "another key"),
         ([""; 3], [&*encrypt, "", ""], "SYM_ENCRYPT"),
         ([""; 3], ["", auth, ""], "no AUTH token"),
-    ] {
-        let ended = against(theirs, ours, &["--join"]);
-        assert!(texts(&ended, "fail", "join").concat().contains(expected), "{ended:?}");
-    }
+    ];
+    std::thread::scope(|scope| {
+        for (theirs, ours, expected) in cases {
+            scope.spawn(move || {
+                let ended = against(theirs, ours, &["--join"]);
+                assert!(texts(&ended, "fail", "join").concat().contains(expected), "{ended:?}");
+            });
+        }
+    });
 }
 
 #[test]

@@ -65,11 +65,13 @@ pub enum Mutant {
     TailNotConfirmed,
     /// STABLE stays suspended after a view change, until the suspension expires.
     StableNotResumed,
+    /// Discovery addresses its request for a member to whichever process is at that address.
+    DiscoveryUnscoped,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Mutant; 24] = [
+    pub const ALL: [Mutant; 25] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -94,6 +96,7 @@ impl Mutant {
         Mutant::AckCoversOnePath,
         Mutant::TailNotConfirmed,
         Mutant::StableNotResumed,
+        Mutant::DiscoveryUnscoped,
     ];
 
     /// Returns the name used on command lines.
@@ -124,6 +127,7 @@ impl Mutant {
             Mutant::AckCoversOnePath => "ack-covers-one-path",
             Mutant::TailNotConfirmed => "tail-not-confirmed",
             Mutant::StableNotResumed => "stable-not-resumed",
+            Mutant::DiscoveryUnscoped => "discovery-unscoped",
         }
     }
 

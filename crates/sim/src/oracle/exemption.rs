@@ -72,6 +72,8 @@ exemptions! {
     UnreliableDuplicates = "duplicated-unreliable-messages",
     /// A time bound does not hold while a fault is active.
     DeadlinesDuringFaults = "time-bounds-during-faults",
+    /// The discovery source lists no member of the group.
+    GroupWithoutSeed = "group-without-a-seed",
     /// Flow control delayed the message.
     Backpressure = "backpressure",
     /// A paused process cannot notice that a timeout has expired.

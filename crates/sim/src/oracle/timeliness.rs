@@ -89,11 +89,17 @@ fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds)
         // An earlier fault takes effect within the time of a view change.
         let since = earlier(started, bounds.view_change());
         let joining = run_lasted_until(h, deadline) && !leaves_before(h, incarnation, deadline);
-        if !joining || !has_coordinator(h, c, incarnation, started, deadline) {
+        let coordinators = coordinators(h, incarnation, started, deadline);
+        if !joining || coordinators.is_empty() {
             continue;
         }
-        let exemption =
-            (!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults);
+        let exemption = if !faults.none_in(since, deadline) {
+            Some(Exemption::DeadlinesDuringFaults)
+        } else if !coordinators.iter().any(|member| has_seed(h, c, *member, started, deadline)) {
+            Some(Exemption::GroupWithoutSeed)
+        } else {
+            None
+        };
         let holds = view_at(h, incarnation, deadline).is_some();
         if tally::violates(Invariant::TimelyJoin, holds, exemption) {
             let text = format!("started at {started} and has not installed a view by {deadline}");
@@ -103,23 +109,26 @@ fn late_joins(h: &History, faults: &Faults, c: &Conditions, bounds: &TimeBounds)
     found
 }
 
-/// Returns whether a member other than `joiner` is coordinator at both `from` and `to`.
-fn has_coordinator(h: &History, c: &Conditions, joiner: Incarnation, from: Time, to: Time) -> bool {
+/// Returns the members other than `joiner` that are coordinator at both `from` and `to`.
+fn coordinators(h: &History, joiner: Incarnation, from: Time, to: Time) -> Vec<Incarnation> {
     let history_index = index_after(h, from);
-    // Discovery can lead only to a group that has a seed.
+    let is_coordinator = |member: &Incarnation| {
+        role_at(h, *member, history_index) == Some("coordinator")
+            && !leaves_before(h, *member, to)
+            && role_at(h, *member, index_after(h, to)) == Some("coordinator")
+    };
+    h.all_incarnations().filter(|member| *member != joiner).filter(is_coordinator).collect()
+}
+
+/// Returns whether the discovery source lists a member of the view of `member`, from `from` to `to`.
+fn has_seed(h: &History, c: &Conditions, member: Incarnation, from: Time, to: Time) -> bool {
     let is_seed = |m: &Uuid| {
-        h.incarnation_of(*m).is_some_and(|member| {
-            !c.unlisted_hosts.contains(&h.incarnations[member.0].host)
-                && !leaves_before(h, member, to)
+        h.incarnation_of(*m).is_some_and(|seed| {
+            !c.unlisted_hosts.contains(&h.incarnations[seed.0].host) && !leaves_before(h, seed, to)
         })
     };
-    h.all_incarnations().filter(|member| *member != joiner).any(|member| {
-        role_at(h, member, history_index) == Some("coordinator")
-            && (c.unlisted_hosts.is_empty()
-                || view_at(h, member, from).is_some_and(|view| view.members.iter().any(is_seed)))
-            && !leaves_before(h, member, to)
-            && role_at(h, member, index_after(h, to)) == Some("coordinator")
-    })
+    c.unlisted_hosts.is_empty()
+        || view_at(h, member, from).is_some_and(|view| view.members.iter().any(is_seed))
 }
 
 /// [`Invariant::TimelyJoin`]: processes that start simultaneously form one view in time, provided

@@ -71,15 +71,6 @@ impl Discovery {
         }
     }
 
-    /// Sends the new members the records of those `old` ones that do not respond to a joiner.
-    pub(super) fn describe_to_joiners(&mut self, old: &[Uuid], cx: &mut Cx<'_>) {
-        let Some(silent) = old.get(MAX_RESPONDERS..) else { return };
-        let old: BTreeSet<&Uuid> = old.iter().collect();
-        let is_joiner = |m: &Uuid| is_rgroups(*m) && !old.contains(m);
-        let joiners: Vec<Uuid> = self.members.iter().copied().filter(is_joiner).collect();
-        self.share(&joiners, silent, cx);
-    }
-
     /// Requests the records of the `wanted` members, or of any. A JGroups member responds only for
     /// itself, so the seeds and the wanted members are asked too.
     pub(super) fn ask_for(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
@@ -139,6 +130,13 @@ impl Discovery {
             }
             Recipient::All => self.send(None, header, list, cx),
             Recipient::Seed(at) => self.send(Some(at.into()), header, list, cx),
+            #[cfg(feature = "mutants")]
+            Recipient::Member(member)
+                if cx.mutant(crate::stack::mutants::Mutant::DiscoveryUnscoped) =>
+            {
+                let at = cx.group().addresses.physical(member);
+                self.send(Some(at.map_or(member.into(), Address::from)), header, list, cx)
+            }
             Recipient::Member(member) => self.send(Some(member.into()), header, list, cx),
         }
     }
@@ -187,7 +185,9 @@ impl Discovery {
         let records: Vec<PingData> =
             members.iter().map(describe).filter(|record| record.physical.is_some()).collect();
         for to in recipients {
-            self.respond(*to, &records, cx);
+            let is_other = |record: &&PingData| record.sender != Some(Address::from(*to));
+            let others: Vec<PingData> = records.iter().filter(is_other).cloned().collect();
+            self.respond(*to, &others, cx);
         }
     }
 
@@ -197,33 +197,31 @@ impl Discovery {
         self.respond(to, &[PingData { coordinator: true, ..self.describe(member, cx) }], cx);
     }
 
-    /// Sends new members the addresses of all others, and existing members the addresses of the new
-    /// ones (JGroups `Discovery.disseminateDiscoveryResponse` with `send_cache_on_join`). Called on
-    /// the coordinator of a new view. Receivers accept lists, so one message describes many
-    /// members.
-    pub(super) fn disseminate(&mut self, old: &[Uuid], view: &ViewChange, cx: &mut Cx<'_>) {
-        let old: BTreeSet<Uuid> = old.iter().copied().collect();
+    /// On the coordinator of a new view, tells its joiners and its `old` members about each other, as
+    /// far as discovery has not.
+    ///
+    /// With `send_cache_on_join` that covers all of them (JGroups
+    /// `Discovery.disseminateDiscoveryResponse`). If requests reach all members, it covers only those
+    /// that do not respond to a joiner.
+    pub(super) fn introduce(&mut self, old: &[Uuid], view: &ViewChange, cx: &mut Cx<'_>) {
         // Among rgroups members, the addresses have preceded a merged view.
-        if !view.reunited.is_empty() && view.members.iter().copied().all(is_rgroups) {
+        if old.is_empty()
+            || (!view.reunited.is_empty() && view.members.iter().copied().all(is_rgroups))
+        {
             return;
         }
-        let local = cx.local();
-        let known = |m: &&Uuid| cx.group().addresses.physical(**m).is_some();
-        let members: Vec<Uuid> = self.members.iter().filter(known).copied().collect();
-        let all: Vec<PingData> = members.iter().map(|m| self.describe(*m, cx)).collect();
-        let is_new = |d: &&PingData| {
-            d.sender.as_ref().and_then(Address::uuid).is_some_and(|m| !old.contains(&m))
-        };
-        let new: Vec<PingData> = all.iter().filter(is_new).cloned().collect();
-        if new.is_empty() || old.is_empty() {
-            return;
-        }
-        for to in members.into_iter().filter(|m| *m != local) {
-            let list = if old.contains(&to) { &new } else { &all };
-            let to_address = Some(Address::from(to));
-            let descriptions: Vec<PingData> =
-                list.iter().filter(|d| d.sender != to_address).cloned().collect();
-            self.respond(to, &descriptions, cx);
+        let is_known = |m: &Uuid| cx.group().addresses.physical(*m).is_some();
+        let members: Vec<Uuid> = self.members.iter().copied().filter(is_known).collect();
+        let previous: BTreeSet<&Uuid> = old.iter().collect();
+        let others = members.iter().filter(|m| **m != cx.local());
+        let (remaining, mut joiners): (Vec<Uuid>, Vec<Uuid>) =
+            others.partition(|m| previous.contains(m));
+        if matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join) {
+            self.share(&remaining, &joiners, cx);
+            self.share(&joiners, &members, cx);
+        } else if self.requests_reach_all() && view.reunited.is_empty() {
+            joiners.retain(|m| is_rgroups(*m));
+            self.share(&joiners, old.get(MAX_RESPONDERS..).unwrap_or_default(), cx);
         }
     }
 

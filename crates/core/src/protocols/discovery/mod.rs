@@ -273,14 +273,8 @@ impl Discovery {
         if let Some(lookups) = &mut self.lookups {
             lookups.update(self.id, cx);
         }
-        let sends_cache = matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join);
-        if sends_cache && self.role == Role::Server && cx.group().is_coordinator() {
-            self.disseminate(&old, view, cx);
-        } else if self.requests_reach_all()
-            && cx.group().is_coordinator()
-            && view.reunited.is_empty()
-        {
-            self.describe_to_joiners(&old, cx);
+        if self.role == Role::Server && cx.group().is_coordinator() {
+            self.introduce(&old, view, cx);
         }
     }
 

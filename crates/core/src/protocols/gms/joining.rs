@@ -217,13 +217,15 @@ impl Gms {
     /// Retries, forms a new group or fails after a join request has timed out.
     fn on_request_timeout(&mut self, cx: &mut Cx<'_>) {
         let max_attempts = self.config.max_join_attempts;
-        if max_attempts == 0 || self.join.attempts < max_attempts {
+        let timeout = self.config.must_join_timeout;
+        let is_overdue = !timeout.is_zero() && self.join.elapsed(cx.now) >= timeout;
+        if !is_overdue && (max_attempts == 0 || self.join.attempts < max_attempts) {
             return self.discover(cx);
         }
         if self.live_coordinators(cx.now).is_empty() {
             return self.form_group(cx);
         }
-        if self.join.elapsed(cx.now) < GIVE_UP_AFTER {
+        if !is_overdue && self.join.elapsed(cx.now) < GIVE_UP_AFTER {
             return self.discover(cx);
         }
         let reason = format!(

@@ -401,10 +401,13 @@ impl FdSock2 {
         let is_costly = members.len() > 2 * FIRST_RECIPIENTS
             && members.iter().copied().all(crate::types::capabilities::is_rgroups)
             && cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
+        if !is_costly {
+            return self.announce_to(None, cx);
+        }
         let survivors = members.iter().copied().filter(|m| !self.suspects.contains_key(m));
         let oldest: Vec<Uuid> =
             survivors.take(FIRST_RECIPIENTS).filter(|m| *m != cx.local()).collect();
-        self.announce_to(is_costly.then_some(&oldest), cx);
+        self.announce_to(Some(&oldest), cx);
     }
 
     /// Sends the members that this member accuses to `recipients`, or multicasts them.
