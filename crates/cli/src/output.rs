@@ -126,7 +126,12 @@ pub(crate) fn text(m: &Message) -> String {
     match (m.text(), m.bytes()) {
         (Some(t), _) => t.to_owned(),
         (None, Some(b)) => String::from_utf8_lossy(b).into_owned(),
-        (None, None) => format!("{:?}", m.payload()),
+        (None, None) => match m.payload() {
+            rgroups::Payload::Object(object @ rgroups::ObjectValue::Streamable(_)) => {
+                crate::values::json(object).to_string()
+            }
+            other => format!("{other:?}"),
+        },
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use rgroups::ObjectValue;
+use rgroups::streamable::Class;
 use serde_json::{Value, json};
 
 /// Parses an argument as text, or as `int:5`, `long:5`, `double:0.5`, `bool:true`, `bytes:0aff` or
@@ -42,6 +43,13 @@ pub(crate) fn json(value: &ObjectValue) -> Value {
         ObjectValue::Str(v) | ObjectValue::JGroups(v) => json!(v),
         ObjectValue::ByteArray(v) => json!(format!("bytes:{}", hex(v))),
         ObjectValue::JavaSerialized(v) => json!(format!("java:{}", hex(v))),
+        ObjectValue::Streamable(v) => {
+            let class = match v.class() {
+                Class::Name(name) => json!(name),
+                Class::Magic(number) | Class::MessageType(number) => json!(number),
+            };
+            json!({"class": class, "bytes": hex(&v.bytes())})
+        }
         other => json!(format!("{other:?}")),
     }
 }

@@ -81,6 +81,7 @@ mod panic;
 pub mod protocol;
 pub mod security;
 mod services;
+pub mod streamable;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod types;

@@ -23,8 +23,12 @@ pub enum DecodeErrorKind {
     Trailing(usize),
     /// A tag, type or presence byte has an invalid value.
     BadTag(u32),
-    /// A header has an unknown magic id, which makes the rest of the frame unreadable.
+    /// A header has an unknown magic id.
     UnknownHeader(i16),
+    /// An object has a class without a decoder. Holds its magic id, which is -1 for a named class.
+    UnknownObject(i16),
+    /// A user-defined message type without a decoder is followed by other data.
+    UnknownMessageType(i16),
     /// A length or count exceeds the remaining input or a decoder limit.
     TooLong(u64),
     /// The peer uses an incompatible JGroups version.
@@ -37,6 +41,15 @@ pub enum DecodeErrorKind {
     BadValue,
 }
 
+impl DecodeError {
+    /// Returns whether decoding stopped at a [foreign](crate::foreign) class without a decoder.
+    #[must_use]
+    pub fn is_foreign(&self) -> bool {
+        use DecodeErrorKind::{UnknownHeader, UnknownMessageType, UnknownObject};
+        matches!(self.kind, UnknownHeader(_) | UnknownObject(_) | UnknownMessageType(_))
+    }
+}
+
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, at, .. } = self;
@@ -46,6 +59,12 @@ impl fmt::Display for DecodeError {
             DecodeErrorKind::BadTag(t) => write!(f, "{what}: unknown tag {t} at byte {at}"),
             DecodeErrorKind::UnknownHeader(m) => {
                 write!(f, "{what}: unknown header class (magic id {m}) at byte {at}")
+            }
+            DecodeErrorKind::UnknownObject(m) => {
+                write!(f, "{what}: unknown object class (magic id {m}) at byte {at}")
+            }
+            DecodeErrorKind::UnknownMessageType(id) => {
+                write!(f, "{what}: unknown message type {id} at byte {at}")
             }
             DecodeErrorKind::TooLong(n) => {
                 write!(f, "{what}: length {n} at byte {at} exceeds the input or a limit")

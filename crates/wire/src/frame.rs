@@ -1,7 +1,7 @@
 //! Packets: the content of one datagram or one TCP frame.
 
 use crate::address_codec::{decode_addr, encode_addr};
-use crate::error::DecodeErrorKind;
+use crate::error::{DecodeError, DecodeErrorKind};
 use crate::message_codec::{Addresses, decode_messages};
 use crate::primitive::WriteExt;
 use crate::{Address, Context, Counter, Decode, Decoded, Encode, Message, Reader, Version, Writer};
@@ -51,7 +51,7 @@ impl Frame {
 
     /// Like [`Frame::decode`], for the wire format that `context` selects.
     pub fn decode_in(context: Context, bytes: Bytes) -> Decoded<Frame> {
-        Self::decode_omitting(context, None, bytes)
+        Self::decode_omitting(None, &mut Reader::new(bytes).with_context(context))
     }
 
     /// Like [`Frame::decode_in`], for a member of the cluster whose
@@ -59,28 +59,35 @@ impl Frame {
     ///
     /// If the last header of a message is a transport header that names this cluster and is not a
     /// probe, it is omitted. It tells the member nothing, and storing it may need an allocation.
+    ///
+    /// An error comes with `bytes`, for [`Frame::recover`].
     #[inline]
-    pub fn decode_for(context: Context, cluster: &[u8], bytes: Bytes) -> Decoded<Frame> {
-        Self::decode_omitting(context, Some(cluster), bytes)
+    pub fn decode_for(
+        context: Context,
+        cluster: &[u8],
+        bytes: Bytes,
+    ) -> Result<Frame, (DecodeError, Bytes)> {
+        let mut r = Reader::new(bytes).with_context(context);
+        Self::decode_omitting(Some(cluster), &mut r).map_err(|error| (error, r.input().clone()))
     }
 
-    #[inline]
-    fn decode_omitting(context: Context, omitted: Option<&[u8]>, bytes: Bytes) -> Decoded<Frame> {
-        let mut r = Reader::new(bytes).with_context(context);
-        let version = Version::decode(&mut r)?;
+    #[inline(always)] // Saves a copy of the frame.
+    fn decode_omitting(omitted: Option<&[u8]>, r: &mut Reader) -> Decoded<Frame> {
+        let context = r.context();
+        let version = Version::decode(r)?;
         if !context.accepts(version) {
             return Err(r.error("packet", DecodeErrorKind::Version(version.0)));
         }
         let flags = r.u8("packet flags")?;
         let body = if flags & LIST == 0 {
             let type_id = r.i16("message type")?;
-            FrameBody::Single(Message::decode_last(type_id, omitted, &mut r)?)
+            FrameBody::Single(Message::decode_last(type_id, omitted, r)?)
         } else {
-            let dest = decode_addr(&mut r)?;
-            let src = decode_addr(&mut r)?;
+            let dest = decode_addr(r)?;
+            let src = decode_addr(r)?;
             let cluster = r.astr("cluster name")?;
             let n = r.i32("message list")?;
-            let messages = decode_messages(n, dest.as_ref(), src.as_ref(), omitted, &mut r)?;
+            let messages = decode_messages(n, dest.as_ref(), src.as_ref(), omitted, r)?;
             FrameBody::List { dest, src, cluster, messages }
         };
         r.finish("packet")?;

@@ -54,11 +54,44 @@ pub fn frame(data: &[u8]) {
         }
     }
     check_member_decoder(&packet);
+    check_recovery(&packet);
     if let Ok(frame) = Frame::decode(packet) {
         let redecoded = Frame::decode(frame.to_bytes());
         assert_eq!(redecoded.as_ref(), Ok(&frame), "packet does not round-trip");
         assert!(!crate::show_frame(&frame).is_empty(), "packet is rendered as empty text");
         let _ = frame.messages().iter().map(Message::length).sum::<usize>();
+    }
+}
+
+/// Decodes a packet and a nested message with foreign classes, with and without decoders.
+fn check_recovery(packet: &Bytes) {
+    use crate::foreign::{Decoder, Decoders};
+
+    const DECODERS: Decoders = &[
+        Decoder::magic(77, |r| r.u8("type").map(drop)),
+        Decoder::magic(1900, |r| r.utf("text").map(drop)),
+        Decoder::named("Order", |r| crate::Object::decode_gen(r).map(drop)),
+        Decoder::message_type(40, |r| r.counted("payload").map(drop)),
+    ];
+    let ordinary = Frame::decode(packet.clone());
+    for decoders in [&[], DECODERS] {
+        let recovered = Frame::recover(packet.clone(), decoders, &mut Default::default())
+            .map(|recovered| recovered.frame);
+        if let Ok(ordinary) = &ordinary {
+            let bodies = recovered.iter().flat_map(Frame::messages).map(|m| &m.body);
+            assert!(bodies.eq(ordinary.messages().iter().map(|m| &m.body)), "recovery disagrees");
+        }
+        if let Ok(frame) = recovered {
+            assert!(!crate::show_frame(&frame).is_empty(), "packet is rendered as empty text");
+        }
+        // A single message follows the version and the flags.
+        let nested = packet.slice(packet.len().min(3)..);
+        if let Ok(message) = Message::decode_nested(None, nested, decoders)
+            && message.unknown_class().is_none()
+        {
+            let redecoded = Message::decode_nested(None, message.to_bytes(), decoders);
+            assert_eq!(redecoded.map(|m| m.body), Ok(message.body), "payload does not round-trip");
+        }
     }
 }
 
@@ -84,7 +117,7 @@ fn check_member_decoder(packet: &Bytes) {
     };
     let for_member = Frame::decode_for(Context::default(), &cluster, packet.clone());
     assert_eq!(
-        for_member.map(without_ordinary),
+        for_member.map(without_ordinary).map_err(|(error, _)| error),
         complete.map(without_ordinary),
         "member and frame decoders disagree"
     );

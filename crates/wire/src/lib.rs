@@ -23,6 +23,7 @@ pub mod envelope;
 pub mod error;
 pub mod exception;
 pub mod flags;
+pub mod foreign;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -52,9 +52,11 @@ pub enum Body {
         /// The messages.
         messages: Vec<Message>,
     },
-    /// A user-registered type (id 32 or higher). The payload is opaque and has no length prefix, so
-    /// it is allowed only where it extends to the end of the input.
+    /// A user-registered type (id 32 or higher). The payload has no length prefix, so the ordinary
+    /// decoders accept it only where it extends to the end of the input.
     User(i16, Bytes),
+    /// A payload of any type that contains a [foreign](crate::foreign) class without a decoder.
+    Opaque(Box<crate::foreign::OpaquePayload>),
 }
 
 impl Body {
@@ -84,6 +86,7 @@ impl Body {
             Body::Fragment(_) => 6,
             Body::Batch { .. } => 7,
             Body::User(id, _) => *id,
+            Body::Opaque(payload) => payload.type_id,
         }
     }
 

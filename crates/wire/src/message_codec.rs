@@ -16,6 +16,7 @@
 
 use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
+use crate::foreign::Class;
 use crate::header::{TpHeader, class};
 use crate::primitive::WriteExt;
 use crate::{
@@ -30,7 +31,7 @@ pub(crate) const SRC: u8 = 2;
 
 /// Maximum number of headers per message. No stack has this many protocols, and the limit bounds
 /// the decoding time for hostile input.
-const MAX_HEADERS: i16 = 64;
+pub(crate) const MAX_HEADERS: i16 = 64;
 
 /// Minimum size of a message in a list, in bytes: type id, leading byte, flags and header count.
 pub(crate) const MIN_LISTED_LEN: usize = 7;
@@ -54,7 +55,7 @@ pub(crate) enum Addresses<'a> {
 
 /// The position of a message within its container.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Position {
+pub(crate) enum Position {
     /// The message is last in the input, so a user-defined payload may consume the remaining bytes.
     Last,
     /// The message is a list element: other messages may follow, and it inherits the list's
@@ -64,12 +65,42 @@ enum Position {
 
 /// The addresses and position that a container supplies to its messages.
 #[derive(Clone, Copy)]
-struct Container<'a> {
-    dest: Option<&'a Address>,
-    src: Option<&'a Address>,
-    position: Position,
+pub(crate) struct Container<'a> {
+    pub(crate) dest: Option<&'a Address>,
+    pub(crate) src: Option<&'a Address>,
+    pub(crate) position: Position,
     /// The cluster whose ordinary transport header is omitted from the decoded messages.
-    cluster: Option<&'a [u8]>,
+    pub(crate) cluster: Option<&'a [u8]>,
+}
+
+impl Container<'_> {
+    /// The container of a message that occupies all of its input.
+    pub(crate) const ALONE: Self =
+        Container { dest: None, src: None, position: Position::Last, cluster: None };
+
+    /// Reads the destination, source and flags of a message.
+    #[inline(always)] // Saves a copy of the addresses.
+    pub(crate) fn decode_start(
+        self,
+        r: &mut Reader,
+    ) -> Decoded<(Option<Address>, Option<Address>, Flags)> {
+        let leading = r.u8("leading byte")?;
+        let flags = Flags::from_bits_retain(r.u16("message flags")?);
+        let own_dest = if leading & DEST != 0 { decode_addr(r)? } else { None };
+        let own_src = if leading & SRC != 0 { decode_addr(r)? } else { None };
+        // Encoders never write a destination inside a list. If one is present, the list's
+        // destination takes precedence, so a message cannot claim a different destination than its
+        // packet.
+        let dest = match self.position {
+            Position::Last => own_dest,
+            Position::Listed => inherit(self.dest, r)?,
+        };
+        let src = match own_src {
+            Some(src) => Some(src),
+            None => inherit(self.src, r)?,
+        };
+        Ok((dest, src, flags))
+    }
 }
 
 /// Writes the type id and the message. This form is used in single-message packets and inside
@@ -107,7 +138,7 @@ impl Message {
         cluster: Option<&[u8]>,
         r: &mut Reader,
     ) -> Decoded<Self> {
-        let container = Container { dest: None, src: None, position: Position::Last, cluster };
+        let container = Container { cluster, ..Container::ALONE };
         Self::decode_in(type_id, container, r)
     }
 
@@ -167,21 +198,7 @@ impl Message {
     }
 
     fn decode_in(type_id: i16, container: Container<'_>, r: &mut Reader) -> Decoded<Self> {
-        let leading = r.u8("leading byte")?;
-        let flags = Flags::from_bits_retain(r.u16("message flags")?);
-        let own_dest = if leading & DEST != 0 { decode_addr(r)? } else { None };
-        let own_src = if leading & SRC != 0 { decode_addr(r)? } else { None };
-        // Encoders never write a destination inside a list. If one is present, the list's
-        // destination takes precedence, so a message cannot claim a different destination than its
-        // packet.
-        let dest = match container.position {
-            Position::Last => own_dest,
-            Position::Listed => inherit(container.dest, r)?,
-        };
-        let src = match own_src {
-            Some(src) => Some(src),
-            None => inherit(container.src, r)?,
-        };
+        let (dest, src, flags) = container.decode_start(r)?;
         let headers = Headers::decode_for(container.cluster, r)?;
         let own = Container { dest: dest.as_ref(), src: src.as_ref(), ..container };
         let body = match type_id {
@@ -236,7 +253,7 @@ impl Headers {
 
     /// Reads the headers, and omits the last if it is an ordinary transport header for `cluster`.
     #[inline]
-    fn decode_for(cluster: Option<&[u8]>, r: &mut Reader) -> Decoded<Self> {
+    pub(crate) fn decode_for(cluster: Option<&[u8]>, r: &mut Reader) -> Decoded<Self> {
         const FIELD: &str = "number of headers";
         let n = r.i16(FIELD)?;
         if !(0..=MAX_HEADERS).contains(&n) {
@@ -288,6 +305,7 @@ impl Body {
                 messages.iter().map(Message::length).sum()
             }
             Body::Fragment(b) | Body::User(_, b) => b.len(),
+            Body::Opaque(payload) => payload.bytes.len(),
         }
     }
 
@@ -330,12 +348,17 @@ impl Body {
                 }
             }
             Body::User(_, b) => w.put_shared(b),
+            Body::Opaque(payload) => w.put_shared(&payload.bytes),
         }
     }
 
     /// Reads a payload. `message` holds the addresses and position of the enclosing message.
     #[inline(never)]
-    fn decode_payload(type_id: i16, message: Container<'_>, r: &mut Reader) -> Decoded<Self> {
+    pub(crate) fn decode_payload(
+        type_id: i16,
+        message: Container<'_>,
+        r: &mut Reader,
+    ) -> Decoded<Self> {
         const FIELD: &str = "payload";
         Ok(match type_id {
             0 => Body::Bytes(r.counted(FIELD)?),
@@ -359,6 +382,10 @@ impl Body {
             }
             FIRST_USER_TYPE.. if message.position == Position::Last => {
                 Body::User(type_id, r.rest())
+            }
+            FIRST_USER_TYPE.. => {
+                let unknown = DecodeErrorKind::UnknownMessageType(type_id);
+                Body::User(type_id, r.foreign_body(Class::MessageType(type_id), FIELD, unknown)?)
             }
             n => {
                 return Err(r.error("message type", DecodeErrorKind::BadTag(u32::from(n as u16))));

@@ -1,6 +1,7 @@
 //! RPC invocations by method name or id, as sent by JGroups' `RpcDispatcher`.
 
 use crate::error::DecodeErrorKind;
+use crate::foreign::{self, Decoders};
 use crate::java_stream::{self, Class, Graph, StreamWriter};
 use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
@@ -67,8 +68,8 @@ impl MethodCall {
     /// Decodes a call from an `ObjectMessage` payload. Returns `None` if the object is not a
     /// `MethodCall`.
     #[must_use]
-    pub fn from_object(object: &Object) -> Option<Decoded<MethodCall>> {
-        let mut r = Self::body_of(object)?;
+    pub fn from_object(object: &Object, decoders: Decoders) -> Option<Decoded<MethodCall>> {
+        let mut r = Self::body_of(object)?.with_decoders(decoders);
         Some(MethodCall::decode(&mut r).and_then(|call| r.finish("method call").map(|()| call)))
     }
 
@@ -78,6 +79,14 @@ impl MethodCall {
     pub fn number_of(object: &Object) -> Option<i16> {
         let mut r = Self::body_of(object)?;
         if r.bool("method id flag").ok()? { r.i16("method id").ok() } else { None }
+    }
+
+    /// Returns the last foreign class in a call that [`MethodCall::from_object`] fails to decode.
+    #[must_use]
+    pub fn unreadable_class(object: &Object, decoders: Decoders) -> Option<foreign::Class> {
+        let mut r = Self::body_of(object)?.with_decoders(decoders);
+        MethodCall::decode(&mut r).and_then(|_| r.finish("method call")).err()?;
+        r.last_class()
     }
 
     fn body_of(object: &Object) -> Option<Reader> {
@@ -185,13 +194,16 @@ mod tests {
             },
             args: vec![Value::Int(1), Value::Long(2)],
         };
-        assert_eq!(MethodCall::from_object(&call.to_object()), Some(Ok(call)));
+        assert_eq!(MethodCall::from_object(&call.to_object(), &[]), Some(Ok(call)));
     }
 
     #[test]
     fn from_object_ignores_other_objects() {
-        assert_eq!(MethodCall::from_object(&Object::Primitive(Value::Int(1))), None);
-        assert_eq!(MethodCall::from_object(&Object::Wrapped(Some(Bytes::from_static(&[0])))), None);
+        assert_eq!(MethodCall::from_object(&Object::Primitive(Value::Int(1)), &[]), None);
+        assert_eq!(
+            MethodCall::from_object(&Object::Wrapped(Some(Bytes::from_static(&[0]))), &[]),
+            None
+        );
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub enum Object {
     Primitive(Value),
     /// An object buffer, or null (magic 20); see [`Value::decode_buffer`].
     Wrapped(Option<Bytes>),
+    /// An object of a [foreign](crate::foreign) class that has a decoder.
+    Foreign(crate::foreign::Streamable),
 }
 
 /// A value in JGroups' own object encodings. Other objects are kept as opaque bytes and never

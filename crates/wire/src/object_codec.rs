@@ -7,10 +7,14 @@
 //! | … | body of that class; it has no length prefix, so the class must be known |
 
 use crate::error::DecodeErrorKind;
+use crate::foreign::{Class, Streamable};
 use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
 use crate::{Address, Decode, Decoded, Digest, Encode, Reader, SeqnoList, View, ViewId, Writer};
 use bytes::Bytes;
+
+/// The length of the presence byte and the magic id.
+const PREFIX_LEN: usize = 3;
 
 impl Object {
     /// Returns the magic id of the object's JGroups class.
@@ -26,6 +30,7 @@ impl Object {
             Object::Wrapped(_) => 20,
             Object::Primitive(_) => 21,
             Object::Address(a) => a.magic(),
+            Object::Foreign(object) => object.magic(),
         }
     }
 
@@ -38,8 +43,7 @@ impl Object {
         }
     }
 
-    /// Reads an object or null. An unknown class is an error, because the end of its body cannot be
-    /// determined.
+    /// Reads an object or null. A foreign class is an error unless `r` has its decoder.
     pub fn decode_gen(r: &mut Reader) -> Decoded<Option<Object>> {
         if !r.bool("object presence")? {
             return Ok(None);
@@ -57,6 +61,7 @@ impl Object {
             Object::Address(v) => v.encode_body(w),
             Object::Primitive(v) => v.encode_stream(w),
             Object::Wrapped(v) => w.counted(v.as_ref()),
+            Object::Foreign(v) => w.put(&v.encoded()[PREFIX_LEN..]),
         }
     }
 
@@ -68,6 +73,10 @@ impl Object {
             9 | 10 => Object::Digest { mutable: magic == 10, digest: Digest::decode(r)? },
             15 => Object::SeqnoList(SeqnoList::decode(r)?),
             20 => Object::Wrapped(r.counted("wrapped object")?),
+            // JGroups wraps a `Streamable` with magic 20. Here it could consume the rest of the input.
+            21 if r.unread().first() == Some(&50) => {
+                return Err(r.error("object", DecodeErrorKind::BadTag(50)));
+            }
             21 => match Value::decode_stream(r)? {
                 // JGroups wraps Java-serialised values with magic 20. Under magic 21 such a value
                 // would consume the rest of the input.
@@ -75,8 +84,12 @@ impl Object {
                 v => Object::Primitive(v),
             },
             1 | 11 | 12 | 13 | 14 | 19 | 22 => Object::Address(Address::decode_body(magic, r)?),
-            n => {
-                return Err(r.error("object class", DecodeErrorKind::BadTag(u32::from(n as u16))));
+            _ => {
+                let start = r.position() - PREFIX_LEN;
+                let class = Class::decode(magic, r)?;
+                r.foreign_body(class, "object", DecodeErrorKind::UnknownObject(magic))?;
+                let object = Streamable::from_encoded(r.read_since(start));
+                Object::Foreign(object.ok_or(r.error("object", DecodeErrorKind::BadValue))?)
             }
         })
     }
@@ -114,7 +127,10 @@ impl Object {
             Object::ViewId(v) => of(&v.creator),
             Object::Digest { digest, .. } => digest.entries.iter().map(|(a, _)| of(a)).sum(),
             Object::View(v) => of(&v.id.creator) + v.members().iter().map(of).sum::<usize>(),
-            Object::SeqnoList(_) | Object::Primitive(_) | Object::Wrapped(_) => 0,
+            Object::SeqnoList(_)
+            | Object::Primitive(_)
+            | Object::Wrapped(_)
+            | Object::Foreign(_) => 0,
         }
     }
 }

@@ -5,6 +5,8 @@
 
 use crate::Context;
 use crate::error::{DecodeError, DecodeErrorKind};
+use crate::foreign::{Class, Decoder, Decoders};
+use alloc::boxed::Box;
 use bytes::Bytes;
 
 /// Maximum nesting depth of messages and objects (composite and batch messages, wrapped objects).
@@ -33,6 +35,15 @@ pub struct Reader {
     copy_budget: usize,
     messages_left: usize,
     context: Context,
+    /// `None` on the ordinary path, which stops at the first foreign class.
+    foreign: Option<Box<Foreign>>,
+}
+
+/// The state for reading [foreign](crate::foreign) classes.
+#[derive(Clone, Debug)]
+struct Foreign {
+    decoders: Decoders,
+    last_class: Option<Class>,
 }
 
 /// The result of a decoding step.
@@ -50,6 +61,7 @@ impl Reader {
             copy_budget,
             messages_left: MAX_MESSAGES,
             context: Context::default(),
+            foreign: None,
         }
     }
 
@@ -57,6 +69,51 @@ impl Reader {
     #[must_use]
     pub fn with_context(self, context: Context) -> Self {
         Self { context, ..self }
+    }
+
+    /// Reads the foreign classes that have one of `decoders`.
+    #[must_use]
+    pub fn with_decoders(self, decoders: Decoders) -> Self {
+        Self { foreign: Some(Box::new(Foreign { decoders, last_class: None })), ..self }
+    }
+
+    pub(crate) fn decoder(&self, class: &Class) -> Option<&'static Decoder> {
+        self.foreign.as_ref()?.decoders.iter().find(|decoder| decoder.class == *class)
+    }
+
+    /// Reads the body of an instance of `class`. Fails with `unknown` if the class has no decoder.
+    #[cold]
+    pub(crate) fn foreign_body(
+        &mut self,
+        class: Class,
+        field: &'static str,
+        unknown: DecodeErrorKind,
+    ) -> Decoded<Bytes> {
+        let decoder = self.decoder(&class);
+        self.set_last_class(Some(class));
+        let start = self.pos;
+        (decoder.ok_or(self.error(field, unknown))?.read)(self)?;
+        Ok(self.read_since(start))
+    }
+
+    /// Returns the foreign class that a reader [with decoders](Self::with_decoders) has met last.
+    pub(crate) fn last_class(&self) -> Option<Class> {
+        self.foreign.as_ref()?.last_class.clone()
+    }
+
+    pub(crate) fn set_last_class(&mut self, class: Option<Class>) {
+        if let Some(foreign) = &mut self.foreign {
+            foreign.last_class = class;
+        }
+    }
+
+    /// Returns the whole input, including the bytes that were read.
+    pub(crate) fn input(&self) -> &Bytes {
+        &self.buf
+    }
+
+    pub(crate) fn seek(&mut self, position: usize) {
+        self.pos = position.min(self.buf.len());
     }
 
     /// Returns the settings that select the wire format.

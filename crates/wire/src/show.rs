@@ -108,6 +108,10 @@ impl Tree {
                 }
             }
             Body::Fragment(bytes) | Body::User(_, bytes) => self.bytes(bytes),
+            Body::Opaque(payload) => {
+                self.line(format_args!("payload contains {}", payload.class));
+                self.bytes(&payload.bytes)
+            }
             Body::Object(None) => self.line(format_args!("payload: null object")),
             Body::Object(Some(object)) => self.line(format_args!("payload: {object:?}")),
             Body::Long(v) => self.line(format_args!("payload: {v}")),

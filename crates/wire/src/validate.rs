@@ -3,15 +3,21 @@
 //! Encoders are infallible, so code that accepts values from the application must run these checks
 //! first.
 
+use crate::header::class;
 use crate::message_codec::FIRST_USER_TYPE;
 use crate::primitive::{MAX_UTF, utf_len};
 use crate::reader::MAX_DEPTH;
-use crate::{Body, MAX_MESSAGES, Method, MethodCall, Object, Value};
+use crate::{Body, Header, Headers, MAX_MESSAGES, Method, MethodCall, Object, ProtId, Value};
 use core::fmt;
 
 /// Maximum nesting depth of messages. The packet's message list and an object each use one more
 /// level.
 const MAX_LEVELS: u8 = MAX_DEPTH - 2;
+
+/// The limits of the foreign headers that a member sends. Headers are not fragmented, so they must fit
+/// into a datagram beside a fragment.
+const MAX_FOREIGN_HEADERS: usize = 4;
+const MAX_FOREIGN_HEADER_LEN: usize = 1024;
 
 /// The reason why a value would not decode to the value that was encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +34,10 @@ pub enum EncodeError {
     TooManyMessages,
     /// A method call has more than 255 arguments or parameter types.
     TooManyArguments,
+    /// A foreign header has a protocol id or a magic id that is not available to applications.
+    ReservedHeader(ProtId, i16),
+    /// A message has too many foreign headers, or one that is too long.
+    HeadersTooLarge,
 }
 
 impl fmt::Display for EncodeError {
@@ -48,6 +58,14 @@ impl fmt::Display for EncodeError {
                 write!(f, "message contains more than {MAX_MESSAGES} nested messages")
             }
             Self::TooManyArguments => f.write_str("method call has more than 255 arguments"),
+            Self::ReservedHeader(ProtId(id), magic) => write!(
+                f,
+                "header id {id} or magic number {magic} is reserved; use numbers from 1024"
+            ),
+            Self::HeadersTooLarge => write!(
+                f,
+                "a message can have {MAX_FOREIGN_HEADERS} Java headers of {MAX_FOREIGN_HEADER_LEN} bytes each"
+            ),
         }
     }
 }
@@ -67,6 +85,24 @@ impl Value {
             Value::Str(text) if !text.is_ascii() => check_name(text),
             _ => Ok(()),
         }
+    }
+}
+
+impl Headers {
+    /// Checks the foreign headers that an application has set.
+    pub fn check_foreign(&self) -> Result<(), EncodeError> {
+        for (id, header) in self.iter() {
+            let Header::Foreign(header) = header else { continue };
+            let is_reserved_class = header.magic < class::FD_SOCK
+                || class::ALL.iter().any(|(magic, _)| *magic == header.magic);
+            if id.0 <= 0 || id.name().is_some() || is_reserved_class {
+                return Err(EncodeError::ReservedHeader(id, header.magic));
+            }
+            if self.len() > MAX_FOREIGN_HEADERS || header.bytes.len() > MAX_FOREIGN_HEADER_LEN {
+                return Err(EncodeError::HeadersTooLarge);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -99,7 +135,7 @@ impl Body {
     /// the packet's message limit.
     #[must_use]
     pub fn needs_own_packet(&self) -> bool {
-        matches!(self, Body::User(..) | Body::Composite(_) | Body::Batch { .. })
+        matches!(self, Body::User(..) | Body::Opaque(_) | Body::Composite(_) | Body::Batch { .. })
     }
 
     /// Validates a body at nesting depth `level` and returns the total number of messages nested in
@@ -112,6 +148,7 @@ impl Body {
                 Err(EncodeError::TooDeep)
             }
             Body::Composite(messages) | Body::Batch { messages, .. } => {
+                messages.iter().try_for_each(|m| m.headers.check_foreign())?;
                 messages.iter().map(|m| Ok(1 + m.body.count_nested(level + 1)?)).sum()
             }
             Body::Object(Some(object)) => match &**object {

@@ -132,12 +132,16 @@ impl Value {
                 r.counted(FIELD)?.ok_or_else(|| r.error(FIELD, DecodeErrorKind::BadValue))?,
             ),
             (19, _) => Value::Class(r.u8("class tag")?),
-            // In a buffer the object extends to the end, regardless of its class. In a stream the
-            // class must be known to find the end.
+            // In a buffer the object extends to the end, regardless of its class. In a stream that
+            // is assumed if its class has no decoder, so only the last value may lack one.
             (STREAMABLE, Encoding::Buffer) => Value::Streamable(r.rest()),
             (STREAMABLE, Encoding::Stream) => {
                 let start = r.position();
-                Object::decode_gen(r)?;
+                match Object::decode_gen(r) {
+                    Ok(_) => {}
+                    Err(error) if error.is_foreign() => drop(r.rest()),
+                    Err(error) => return Err(error),
+                }
                 Value::Streamable(r.read_since(start))
             }
             (JAVA, _) => Value::Java(r.rest()),

@@ -15,7 +15,7 @@
 use crate::header::{FragHeader, SequencerHeader, SequencerKind, class};
 use crate::primitive::WriteExt;
 use crate::run::read_clong;
-use crate::{Decode, Encode, Header, Message, ProtId, Uuid, Writer, address_codec};
+use crate::{Encode, Header, Message, ProtId, Uuid, Writer, address_codec};
 
 const BEFORE_SENDER: [u8; 6] = [0, 0, 2, 0, 0, address_codec::UUID];
 const ONE_HEADER: [u8; 2] = [0, 1];
@@ -29,7 +29,15 @@ impl Message {
     /// original sender and the multicast without its SEQUENCER header, or `None` if it is malformed.
     #[must_use]
     pub fn unwrapped(&self) -> Option<(Uuid, Message)> {
-        let mut inner = Message::from_bytes(self.body.as_bytes()?.clone()).ok()?;
+        self.unwrapped_by(|bytes| Message::decode_nested(None, bytes, &[]).ok())
+    }
+
+    /// Like [`Message::unwrapped`], with a function that decodes the payload.
+    pub fn unwrapped_by(
+        &self,
+        decode: impl FnOnce(bytes::Bytes) -> Option<Message>,
+    ) -> Option<(Uuid, Message)> {
+        let mut inner = decode(self.body.as_bytes()?.clone())?;
         let sender = inner.src.as_ref()?.uuid()?;
         inner.headers.remove(ProtId::SEQUENCER)?;
         inner.is_multicast().then_some((sender, inner))

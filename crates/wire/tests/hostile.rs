@@ -123,8 +123,12 @@ fn run_all_decoders(kind: &str, bytes: &[u8]) {
 
 #[test]
 fn mutated_vectors_decode_within_the_memory_bound() {
-    let vectors: Vec<Vector> =
-        vectors().into_iter().chain(extension_vectors()).chain(java_vectors()).collect();
+    let vectors: Vec<Vector> = vectors()
+        .into_iter()
+        .chain(extension_vectors())
+        .chain(common::foreign_vectors())
+        .chain(java_vectors())
+        .collect();
     let mut rng = Rng(0x5eed);
     let start = Instant::now();
     let mut rounds = 0;

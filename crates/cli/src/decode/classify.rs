@@ -32,9 +32,22 @@ const PROBE_PORT: u16 = 7500;
 /// Length of the prefix of a request with a passcode: an i64, an f64, an i32 and a SHA-1 digest.
 const PASSCODE_PREFIX: usize = 8 + 8 + 4 + 20;
 
+/// Decodes a packet, and infers the ends of the classes that a Java application defines.
+fn packet(bytes: &Bytes) -> Result<Frame, DecodeError> {
+    match Frame::decode(bytes.clone()) {
+        Err(error) if error.is_foreign() => {
+            match Frame::recover(bytes.clone(), &[], &mut Default::default()) {
+                Ok(recovered) if recovered.truncated_by.is_none() => Ok(recovered.frame),
+                _ => Err(error),
+            }
+        }
+        result => result,
+    }
+}
+
 /// Decodes a datagram. Returns `None` if it is not JGroups traffic.
 pub(crate) fn datagram(to: Option<SocketAddr>, bytes: &Bytes) -> Option<Item> {
-    match Frame::decode(bytes.clone()) {
+    match packet(bytes) {
         Ok(frame) => return Some(Item::Packet(frame)),
         Err(e) if matches!(e.kind, DecodeErrorKind::Version(_)) => {
             if let Some(frame) = other_version(bytes) {
@@ -63,7 +76,7 @@ pub(crate) fn frame(bytes: &Bytes) -> Item {
     {
         return Item::FdSock2(frame);
     }
-    match Frame::decode(bytes.clone()) {
+    match packet(bytes) {
         Ok(frame) => Item::Packet(frame),
         Err(e) => match other_version(bytes) {
             Some(frame) => Item::Packet(frame),
@@ -74,7 +87,7 @@ pub(crate) fn frame(bytes: &Bytes) -> Item {
 
 /// Decodes bytes of unknown origin as a packet or one of the other formats.
 pub(crate) fn any_format(bytes: &Bytes) -> Result<Item, DecodeError> {
-    let error = match Frame::decode(bytes.clone()) {
+    let error = match packet(bytes) {
         Ok(frame) => return Ok(Item::Packet(frame)),
         Err(e) => e,
     };

@@ -76,6 +76,7 @@ fn payload(m: &Message, level: usize) -> Value {
             tree
         }
         Body::Fragment(b) | Body::User(_, b) => bytes(b),
+        Body::Opaque(payload) => bytes(&payload.bytes),
         Body::Object(Some(object)) => json!({"object": format!("{object:?}")}),
         Body::Long(n) => json!({"number": n}),
         Body::Composite(list) | Body::Batch { messages: list, .. } if level < MAX_LEVELS => {

@@ -12,6 +12,7 @@ mod counters;
 mod credit_limits;
 #[cfg(target_os = "linux")]
 mod discovery;
+mod examples;
 mod field_stacks;
 mod map_replacement;
 mod maps;
@@ -19,13 +20,16 @@ mod matrix;
 mod member;
 mod merges;
 mod metadata;
+mod migration;
 mod non_members;
 mod observers;
 mod one_sided;
 mod order;
+mod own_classes;
 mod pairs;
 mod partition_filter;
 mod peer;
+mod perf_tools;
 mod report;
 mod rpc;
 mod security;
@@ -44,5 +48,6 @@ mod versions;
 #[test]
 #[ignore = "entry point of child processes"]
 fn member_process() {
+    examples::run_if_requested();
     member::run_if_requested();
 }

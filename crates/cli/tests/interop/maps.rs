@@ -299,7 +299,7 @@ fn update_that_cannot_be_applied_is_reported() {
     for (command, cause) in [
         ("putOwnMap", "Samples$OwnMap"),
         ("putAddress", "cannot be a Streamable"),
-        ("putStreamable", "cannot decode"),
+        ("putStreamable", "Streamable"),
         ("put bytes:00 int:1", "by identity"),
     ] {
         java.request(command);

@@ -93,9 +93,13 @@ impl Peer {
 
     /// Writes a line to the member's standard input.
     pub(crate) fn send_line(&self, line: &str) {
+        self.send(&format!("{line}\n"));
+    }
+
+    pub(crate) fn send(&self, text: &str) {
         let mut child = self.child();
         let input = child.stdin.as_mut().expect("piped");
-        writeln!(input, "{line}").and_then(|()| input.flush()).expect("the member reads");
+        input.write_all(text.as_bytes()).and_then(|()| input.flush()).expect("the member reads");
     }
 
     /// Waits for a line that contains `text`; `^` anchors it at the start and `$` at the end.
@@ -103,6 +107,11 @@ impl Peer {
     /// occur.
     pub(crate) fn expect_line(&self, text: &str) -> String {
         self.expect_within(text, TIMEOUT)
+    }
+
+    /// Makes `expect_line` ignore the lines printed so far.
+    pub(crate) fn skip_output(&self) {
+        *self.at.lock().unwrap_or_else(PoisonError::into_inner) = self.transcript.lock().0.len();
     }
 
     /// Like `expect_line`, with an explicit timeout.

@@ -121,7 +121,7 @@ impl TestGroup {
         self.java_with_xml(class, name, &self.plan(top_protocols).replace("50s", gossip))
     }
 
-    fn java_with_xml(&self, class: &str, name: &str, xml: &str) -> Peer {
+    pub(crate) fn java_with_xml(&self, class: &str, name: &str, xml: &str) -> Peer {
         let plan = self.write_config(name, xml);
         let mut java = self.jvm(&[]);
         java.arg(class).arg(plan).args([name, &self.cluster]);
@@ -315,10 +315,13 @@ fn compile_java_members(jgroups: &str, version: &'static str) -> PathBuf {
         .or_insert_with(|| {
             let classes = scratch_dir().join(format!("peer-{version}"));
             let source = |name: &str| {
-                PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/java/{name}.java"))
+                let folder =
+                    if name == "Shop" { "../rgroups/examples/migration" } else { "tests/java" };
+                PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("{folder}/{name}.java"))
             };
             let modified_at = |p: PathBuf| p.metadata().and_then(|m| m.modified()).ok();
-            let names = ["Peer", "Caller", "MapMember", "Counting", "Samples"];
+            let names =
+                ["Peer", "Caller", "MapMember", "Counting", "OwnClasses", "Samples", "Shop"];
             let class = |name: &str| classes.join(format!("{name}.class"));
             if names.iter().all(|n| modified_at(class(n)) > modified_at(source(n))) {
                 return classes;

@@ -102,6 +102,7 @@ pub(super) fn decode(
     }
     match Frame::decode_for(wire, cluster, bytes) {
         Ok(frame) => NetEvent::Frame { frame, from },
-        Err(error) => NetEvent::Undecodable { error, from },
+        Err((error, packet)) if error.is_foreign() => NetEvent::Foreign { packet, from },
+        Err((error, _)) => NetEvent::Undecodable { error, from },
     }
 }

@@ -35,9 +35,14 @@ impl Node {
         let bare = node.streams.iter().enumerate().filter(|(_, streams)| is_bare(streams));
         node.bare = bare.map(|(index, streams)| BareStreams::new(streams.owner, index)).collect();
         node.streams.retain(|streams| !is_bare(streams));
-        node.stack.wire_ids =
+        node.stack.inner.wire_ids =
             WireIds(plan.changed_ids().map(|(_, default, id)| (default, id)).collect());
         Ok(node)
+    }
+
+    /// Sets the decoders of the application's Java classes. Default: none.
+    pub fn set_decoders(&mut self, decoders: crate::wire::foreign::Decoders) {
+        self.stack.inner.group.decoders = decoders;
     }
 }
 

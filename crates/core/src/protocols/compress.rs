@@ -8,7 +8,7 @@ use crate::types::attributes::ByteSize;
 use crate::wire::header::CompressHeader;
 use crate::wire::route::RouteFrame;
 use crate::wire::{
-    self, Body, Decode, DecodeError, DecodeErrorKind, Decoded, Encode, Header, ProtId, zlib,
+    self, Body, DecodeError, DecodeErrorKind, Decoded, Encode, Header, ProtId, zlib,
 };
 use crate::{
     Batch, Cx, DropReason, Flow, Interests, Message, MessageRun, Protocol, Rejection, RunFlow,
@@ -72,7 +72,12 @@ fn set_payload(m: &mut wire::Message, payload: Bytes) {
 }
 
 /// Restores the original of `m`, whose payload may have at most `limit` bytes. Returns that size.
-fn decompress(m: &mut wire::Message, header: &Header, limit: usize) -> Decoded<usize> {
+fn decompress(
+    m: &mut wire::Message,
+    header: &Header,
+    limit: usize,
+    cx: &mut Cx<'_>,
+) -> Decoded<usize> {
     let (Header::Compress(header), Some(compressed)) = (header, m.body.as_bytes()) else {
         return Err(DecodeError {
             what: "COMPRESS message",
@@ -84,7 +89,7 @@ fn decompress(m: &mut wire::Message, header: &Header, limit: usize) -> Decoded<u
     let size = payload.len();
     if header.needs_deserialization {
         // JGroups keeps the flags and the headers of the layers above only in the encoding.
-        let inner = wire::Message::from_bytes(payload)?;
+        let inner = cx.decode_nested(payload)?;
         for (id, header) in inner.headers.iter() {
             m.headers.put_if_absent(id, header.clone());
         }
@@ -147,7 +152,7 @@ impl Protocol for Compress {
                 _ => 0,
             };
             let total = announced.saturating_add(self.max_size - limit);
-            let result = decompress(m, &header, limit);
+            let result = decompress(m, &header, limit, cx);
             if shares_limit {
                 limit -= result.unwrap_or(limit);
             }

@@ -64,6 +64,8 @@ impl AbsentProtocolFilter {
 fn is_rider(header: &Header) -> bool {
     match header {
         Header::Tp(_) | Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) => true,
+        // The application gets this header, or an event that names its class.
+        Header::Foreign(_) => true,
         Header::Rsvp(h) => h.kind == RsvpKind::Request,
         // A sequencer sends its own multicasts without wrapping them.
         Header::Sequencer(h) => h.kind == SequencerKind::Bcast,

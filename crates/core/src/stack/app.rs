@@ -281,6 +281,14 @@ pub enum AppEvent {
     /// With `SEQUENCER.uniform`: the messages delivered from now until the next view are not known
     /// to have reached every member.
     NotUniform,
+    /// Messages of a member can be neither decoded nor skipped. The driver must stop this member,
+    /// which would otherwise block that sender.
+    UnreadableClass {
+        /// The sender.
+        from: Uuid,
+        /// The class whose decoder is missing or wrong.
+        class: crate::wire::foreign::Class,
+    },
     /// A network fault was detected or has ended.
     Network(NetworkNotice),
     /// Delivered multicasts were evicted before they were stable, because the retention limit was

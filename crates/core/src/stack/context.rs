@@ -398,6 +398,26 @@ impl Cx<'_> {
         self.drop_from_peer(why, None);
     }
 
+    /// Decodes a message that is the payload of another, with the application's decoders.
+    pub fn decode_nested(&mut self, bytes: bytes::Bytes) -> wire::Decoded<wire::Message> {
+        wire::Message::decode_nested(None, bytes, self.group().decoders)
+            .map_err(|unreadable| self.report_unreadable(unreadable))
+    }
+
+    /// Raises [`AppEvent::UnreadableClass`] if a class in the message of a member is the cause.
+    #[cold]
+    pub(crate) fn report_unreadable(
+        &mut self,
+        unreadable: wire::foreign::Unreadable,
+    ) -> wire::DecodeError {
+        if let Some((from, class)) = unreadable.cause
+            && self.is_member(from)
+        {
+            self.notify_app(AppEvent::UnreadableClass { from, class });
+        }
+        unreadable.error
+    }
+
     /// Returns the foreign traffic log.
     pub(crate) fn foreign_traffic(&mut self) -> &mut ForeignTrafficLog {
         &mut self.inner.foreign_traffic

@@ -80,7 +80,6 @@ pub struct Stack {
     /// The pending work, last in first out.
     work: Vec<Work>,
     pub(crate) inner: Inner,
-    pub(crate) wire_ids: wire_ids::WireIds,
     started: bool,
 }
 
@@ -126,6 +125,7 @@ pub(crate) struct Inner {
     /// The number of dropped inputs, indexed by [`DropReason`].
     pub(crate) dropped: [u64; DropReason::COUNT],
     pub(crate) foreign_traffic: ForeignTrafficLog,
+    pub(crate) wire_ids: wire_ids::WireIds,
     pub(crate) tokens_made: u64,
     pub(crate) tokens_resolved: u64,
     /// The number of credit grants that flow control has received.
@@ -198,13 +198,13 @@ impl Stack {
                 traces: VecDeque::new(),
                 dropped: [0; DropReason::COUNT],
                 foreign_traffic: ForeignTrafficLog::default(),
+                wire_ids: wire_ids::WireIds::default(),
                 tokens_made: 0,
                 tokens_resolved: 0,
                 grants_received: 0,
                 #[cfg(feature = "mutants")]
                 mutant: None,
             },
-            wire_ids: wire_ids::WireIds::default(),
             started: false,
         }
     }
@@ -320,8 +320,8 @@ impl Stack {
         if !self.started {
             return;
         }
-        if !self.wire_ids.0.is_empty() {
-            self.wire_ids.apply_to_input(&mut ev);
+        if !self.inner.wire_ids.0.is_empty() {
+            self.inner.wire_ids.apply_to_input(&mut ev);
         }
         self.wake(now);
         self.enter_net(now, ev);
@@ -390,8 +390,8 @@ impl Stack {
 
     /// Returns the next network operation.
     pub fn poll_net(&mut self) -> Option<NetOp> {
-        if !self.wire_ids.0.is_empty() {
-            self.wire_ids.apply_to_output(self.inner.net.front_mut()?);
+        if !self.inner.wire_ids.0.is_empty() {
+            self.inner.wire_ids.apply_to_output(self.inner.net.front_mut()?);
         }
         self.inner.net.pop_front()
     }

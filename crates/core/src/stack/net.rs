@@ -100,6 +100,13 @@ pub enum NetEvent {
         /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
     },
+    /// A packet arrived that contains a [foreign](wire::foreign) class.
+    Foreign {
+        /// The packet.
+        packet: Bytes,
+        /// The source address, if known.
+        from: Option<SocketAddr>,
+    },
     /// Bytes arrived that are not a valid packet.
     Undecodable {
         /// The decode error.

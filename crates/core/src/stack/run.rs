@@ -147,6 +147,7 @@ impl Stack {
         let owner = match ev {
             NetEvent::Frame { .. }
             | NetEvent::Run { .. }
+            | NetEvent::Foreign { .. }
             | NetEvent::Undecodable { .. }
             | NetEvent::ConnectionLost(_)
             | NetEvent::ConnectionOpened(_)

@@ -26,14 +26,16 @@ impl WireIds {
     #[cold]
     pub(super) fn apply_to_input(&self, ev: &mut NetEvent) {
         match ev {
-            NetEvent::Frame { frame, .. } => match &mut frame.body {
-                FrameBody::Single(m) => self.exchange(m),
-                FrameBody::List { messages, .. } => {
-                    messages.iter_mut().for_each(|m| self.exchange(m))
-                }
-            },
+            NetEvent::Frame { frame, .. } => self.apply_to_frame(frame),
             NetEvent::Discovery(request) => self.exchange(request),
             _ => {}
+        }
+    }
+
+    pub(crate) fn apply_to_frame(&self, frame: &mut crate::wire::Frame) {
+        match &mut frame.body {
+            FrameBody::Single(m) => self.exchange(m),
+            FrameBody::List { messages, .. } => messages.iter_mut().for_each(|m| self.exchange(m)),
         }
     }
 

@@ -41,6 +41,8 @@ pub struct Group {
     pub uses_routes: bool,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
+    /// The application's decoders of Java classes.
+    pub decoders: crate::wire::foreign::Decoders,
     /// The properties of this member's UDP sockets.
     pub socket: SocketLimits,
     /// The advertised addresses of the listeners of layers, by protocol id.
@@ -84,6 +86,7 @@ impl Group {
             calls_pending: false,
             uses_routes: false,
             wire: crate::wire::Context::default(),
+            decoders: &[],
             socket: SocketLimits::default(),
             listeners: Vec::new(),
             packet_payload: usize::MAX,

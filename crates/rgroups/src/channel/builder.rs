@@ -18,6 +18,7 @@ use crate::driver::{Budget, Member, Providers, thread};
 use crate::log::log;
 use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
+use crate::streamable::Decoder;
 use crate::types::error::ConnectError;
 use crate::watch::Watch;
 use rgroups_core::node::{Node, NodeEnv, SendWindows};
@@ -163,6 +164,7 @@ pub struct ChannelBuilder {
     pub(crate) is_administrative: bool,
     driver: Driver,
     discard_own: bool,
+    decoders: &'static [Decoder],
     inbound_limit: u64,
     memory_budget: u64,
 }
@@ -179,6 +181,7 @@ impl ChannelBuilder {
             is_administrative: false,
             driver: Driver::default(),
             discard_own: false,
+            decoders: &[],
             inbound_limit: INBOUND_LIMIT,
             memory_budget: MEMORY_BUDGET,
         }
@@ -236,6 +239,16 @@ impl ChannelBuilder {
     /// Sets whether [`Events`] omits this member's own multicasts. Default: `false`.
     pub fn discard_own_messages(mut self, yes: bool) -> Self {
         self.discard_own = yes;
+        self
+    }
+
+    /// Sets the decoders of the [Java classes](crate::streamable) that this member reads, replacing
+    /// earlier ones (JGroups `ClassConfigurator.add`). Default: none.
+    ///
+    /// If a decoder does not match the `writeTo` of its class, the member stops with an
+    /// [`Event::Evicted`](crate::Event::Evicted) that names the class.
+    pub fn decoders(mut self, decoders: &'static [Decoder]) -> Self {
+        self.decoders = decoders;
         self
     }
 
@@ -529,6 +542,7 @@ impl ChannelBuilder {
             NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
         let mut node =
             Node::new(&plan, env).map_err(|problems| crate::config::problems(&problems))?;
+        node.set_decoders(self.decoders);
         if !matches!(protection, Protection::None) {
             node.extend_handshake_timeout(rgroups_security::stream::HANDSHAKE_TIMEOUT);
         }

@@ -73,6 +73,16 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
+    /// Called for a message with a Java class that has no decoder ([`Event::MessageSkipped`]).
+    fn message_skipped(
+        &mut self,
+        from: Address,
+        class: crate::streamable::Class,
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (from, class);
+        async {}
+    }
+
     /// Called when a state transfer completed, but its future or reader was dropped before it
     /// returned the state ([`Event::StateDiscarded`]). A state that was passed to
     /// [`Receiver::set_state`] is still valid.
@@ -141,6 +151,9 @@ async fn dispatch<R: Receiver>(delivery: Delivery, receiver: &mut R) -> Result<(
         Delivery::Event(Event::Message(m)) => receiver.try_message(m).await?,
         Delivery::Event(Event::MessagesDropped { from, count }) => {
             receiver.messages_dropped(from, count).await;
+        }
+        Delivery::Event(Event::MessageSkipped { from, class }) => {
+            receiver.message_skipped(from, class).await;
         }
         Delivery::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
         Delivery::Event(Event::Evicted(evicted)) => receiver.evicted(evicted).await,

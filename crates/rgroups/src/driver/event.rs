@@ -22,7 +22,8 @@ pub enum Event {
         /// A human-readable reason.
         reason: String,
     },
-    /// Another member has [evicted](crate::Channel::evict) this one, and the channel closes.
+    /// Another member has [evicted](crate::Channel::evict) this one, or sends messages that this one
+    /// can [neither decode nor skip](crate::Evicted::unreadable_class). The channel closes.
     Evicted(crate::Evicted),
     /// A member was excluded, and the surviving members may differ in its last messages: some
     /// survivors could not be queried, or only JGroups members had some of the messages.
@@ -77,6 +78,17 @@ pub enum Event {
         from: Address,
         /// The number of messages dropped since the last such event.
         count: u64,
+    },
+    /// A message was not delivered, because it contains a [Java class](crate::streamable) without a
+    /// decoder. The event takes the message's place in the order.
+    ///
+    /// The sender's credit is returned, and the message counts as [failed](crate::Events::fail). If it
+    /// was an RPC, the caller has received an exception.
+    MessageSkipped {
+        /// The sender.
+        from: Address,
+        /// The first class of the message that has no decoder.
+        class: crate::streamable::Class,
     },
     /// This member is about to exclude another member.
     ///

@@ -645,6 +645,9 @@ impl Member {
                     self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
                 }
             }
+            AppEvent::UnreadableClass { from, class } => {
+                self.stop_as_evicted(now, Evicted::unreadable(Address(from), class));
+            }
             AppEvent::Network(notice) => report::network(&self.shared, notice),
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
             AppEvent::StateRequested { request, by } => {
@@ -696,8 +699,7 @@ impl Member {
         }
     }
 
-    /// Records why a member is about to be removed. If this one is evicted, stops it after this turn,
-    /// without a leave: to the others it has crashed, so its locks expire instead of being released.
+    /// Records why a member is about to be removed. If this one is evicted, stops it.
     #[cold]
     fn departing(&mut self, now: Time, departing: &Departing) {
         let (true, Some(reason)) =
@@ -705,11 +707,18 @@ impl Member {
         else {
             return self.reporter.departing(&self.shared, now, departing);
         };
-        let evicted = Evicted { by: Address(departing.by), reason: reason.clone() };
+        let by = Address(departing.by);
+        self.stop_as_evicted(now, Evicted { by, reason: reason.clone(), unreadable_class: None });
+    }
+
+    /// Stops this member after this turn, without a leave: to the others it has crashed, so its locks
+    /// expire instead of being released.
+    #[cold]
+    fn stop_as_evicted(&mut self, now: Time, evicted: Evicted) {
         if self.shared.eviction.set(evicted.clone()).is_err() {
             return;
         }
-        log!(error, self.shared, code = "RG0315"; "{evicted}");
+        log!(error, self.shared, code = crate::Diagnose::code(&evicted); "{evicted}");
         self.emit(Event::Evicted(evicted));
         if let Phase::Running | Phase::Leaving { .. } = self.phase {
             self.phase = Phase::Leaving { deadline: now };

@@ -516,6 +516,18 @@ pub const ALL: &[Code] = &[
         "set AckOptions::to only for a multicast, and name at least one member",
     ),
     code(
+        "RG0451",
+        None,
+        "skipped a message, because its header or payload has a Java class without a decoder",
+        "if this member needs the message, register the class with ChannelBuilder::decoders",
+    ),
+    code(
+        "RG0452",
+        None,
+        "the member left, because it could neither decode nor skip the messages with a Java class",
+        "register a decoder that reads exactly what the writeTo method of the class writes",
+    ),
+    code(
         "RG0500",
         None,
         "the member is reachable from other hosts without authentication or encryption",

@@ -1,23 +1,48 @@
 //! The results of an eviction, at the requester and at the evicted member.
 
 use super::names::Named;
+use crate::streamable::Class;
 use crate::{Address, Diagnose};
+use std::fmt;
 use std::time::Duration;
 
-/// The notification that another member has [evicted](crate::Channel::evict) this one.
+/// The notification that this member has stopped because of another member, which normally has
+/// [evicted](crate::Channel::evict) it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this member was evicted by {}: {}", Named(*.by), .reason.escape_debug())]
 #[non_exhaustive]
 pub struct Evicted {
-    /// The member that requested the eviction.
+    /// The member that requested the eviction, or that sent the unreadable messages.
     pub by: Address,
-    /// The reason that it gave, unescaped.
+    /// The reason, unescaped.
     pub reason: String,
+    /// Set if this member has stopped by itself, because it could neither decode nor skip the messages
+    /// with this [Java class](crate::streamable). Staying would have blocked their sender.
+    pub unreadable_class: Option<Class>,
+}
+
+impl Evicted {
+    pub(crate) fn unreadable(by: Address, class: Class) -> Self {
+        let reason = format!("the decoder of {class} is missing or wrong");
+        Self { by, reason, unreadable_class: Some(class) }
+    }
+}
+
+impl fmt::Display for Evicted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let by = Named(self.by);
+        let reason = self.reason.escape_debug();
+        match self.unreadable_class {
+            Some(_) => {
+                write!(f, "this member left, because it cannot read the messages of {by}: {reason}")
+            }
+            None => write!(f, "this member was evicted by {by}: {reason}"),
+        }
+    }
 }
 
 impl Diagnose for Evicted {
     fn code(&self) -> &'static str {
-        "RG0315"
+        if self.unreadable_class.is_some() { "RG0452" } else { "RG0315" }
     }
 
     fn hint(&self) -> Option<String> {

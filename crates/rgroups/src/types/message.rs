@@ -1,11 +1,13 @@
 //! Application messages and their payloads.
 
+use crate::streamable::Streamable;
 use crate::{Address, Headers, SendError};
 use bytes::{Bytes, BytesMut};
 use rgroups_core::types::route::frame_of;
 use rgroups_core::wire;
+use rgroups_core::wire::foreign::ForeignHeader;
 use rgroups_core::wire::route::{RAW, RouteFrame};
-use rgroups_core::wire::{Body, Object, Value};
+use rgroups_core::wire::{Body, Header, Object, ProtId, Value};
 
 pub use rgroups_core::wire::Flags;
 
@@ -19,6 +21,8 @@ pub struct Message {
     flags: Flags,
     payload: Payload,
     headers: Headers,
+    /// The [`Header::Foreign`] headers, if there are any.
+    java_headers: Option<Box<wire::Headers>>,
 }
 
 /// The content of a [`Message`].
@@ -65,6 +69,9 @@ pub enum ObjectValue {
     /// A Java serialisation stream. In an RPC, an rgroups member can decode it only as the last
     /// argument.
     JavaSerialized(Bytes),
+    /// An object of a [class of the Java application](crate::streamable). Every Java receiver must know
+    /// the class.
+    Streamable(Streamable),
     /// A text rendering of an internal JGroups object, such as a view or a digest.
     JGroups(String),
 }
@@ -79,6 +86,7 @@ impl Message {
             flags: Flags::empty(),
             payload: payload.into(),
             headers: Headers::new(),
+            java_headers: None,
         }
     }
 
@@ -108,6 +116,28 @@ impl Message {
     #[must_use]
     pub fn headers(&self) -> &Headers {
         &self.headers
+    }
+
+    /// Sets a header of a [Java class](crate::streamable), replacing one with the same `id` (JGroups
+    /// `Message.putHeader`). `bytes` are what the `readFrom` of the class with the number `magic` reads.
+    ///
+    /// **Every Java receiver must know the class**, or it receives nothing more from this member.
+    /// Sending fails with [`SendError::Encode`] if `id` or `magic` belongs to a JGroups protocol, or if
+    /// the message has more than four such headers or one of more than 1,024 bytes.
+    #[must_use]
+    pub fn with_java_header(mut self, id: i16, magic: i16, bytes: impl Into<Bytes>) -> Self {
+        let header = ForeignHeader { magic, bytes: bytes.into(), is_inferred: false };
+        self.java_headers.get_or_insert_default().put(ProtId(id), Header::Foreign(header.into()));
+        self
+    }
+
+    /// Returns the bytes of the Java header with `id` (JGroups `Message.getHeader`).
+    #[must_use]
+    pub fn java_header(&self, id: i16) -> Option<&Bytes> {
+        match self.java_headers.as_ref()?.get(ProtId(id))? {
+            Header::Foreign(header) => Some(&header.bytes),
+            _ => None,
+        }
     }
 
     /// Returns the sender of a received message, or `None` for a message created locally.
@@ -185,7 +215,10 @@ impl Message {
     /// Returns the payload if this is a multicast of non-empty bytes that needs nothing else.
     #[inline]
     pub(crate) fn plain_payload_mut(&mut self) -> Option<&mut Bytes> {
-        let is_plain = self.dest.is_none() && self.flags.is_empty() && self.headers.is_empty();
+        let is_plain = self.dest.is_none()
+            && self.flags.is_empty()
+            && self.headers.is_empty()
+            && self.java_headers.is_none();
         match &mut self.payload {
             Payload::Bytes(b) if is_plain && !b.is_empty() && !RouteFrame::has_magic(b) => Some(b),
             _ => None,
@@ -211,6 +244,9 @@ impl Message {
     /// Converts the message for sending. A received message is forwarded with this member as its
     /// sender.
     pub(crate) fn into_sent(mut self) -> Result<wire::Message, SendError> {
+        if let Some(headers) = &self.java_headers {
+            headers.check_foreign().map_err(|why| SendError::Encode { why: why.to_string() })?;
+        }
         if !self.headers.is_empty() {
             let (Payload::Bytes(_) | Payload::Empty, Some(body)) = (&self.payload, self.bytes())
             else {
@@ -245,8 +281,9 @@ impl Message {
             dest: self.dest.map(|a| wire::Address::Uuid(a.0)),
             src: self.src.map(|a| wire::Address::Uuid(a.0)),
             flags,
+            hints: wire::Hints::empty(),
+            headers: self.java_headers.map(|headers| *headers).unwrap_or_default(),
             body: self.payload.into_body(),
-            ..wire::Message::default()
         }
     }
 
@@ -254,7 +291,14 @@ impl Message {
     #[inline]
     pub(crate) fn received(src: Address, dest: Option<Address>, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
-        Self { dest, src: Some(src), flags: Flags::empty(), payload, headers: Headers::new() }
+        Self {
+            dest,
+            src: Some(src),
+            flags: Flags::empty(),
+            payload,
+            headers: Headers::new(),
+            java_headers: None,
+        }
     }
 
     /// Converts a delivered message. The frame of a raw message with headers is removed.
@@ -272,12 +316,19 @@ impl Message {
 
     pub(crate) fn from_wire(src: Address, m: wire::Message) -> Self {
         let dest = m.dest.as_ref().and_then(wire::Address::uuid).map(Address);
+        let mut java_headers: Option<Box<wire::Headers>> = None;
+        for (id, header) in m.headers.iter() {
+            if let Header::Foreign(_) = header {
+                java_headers.get_or_insert_default().put(id, header.clone());
+            }
+        }
         Self {
             dest,
             src: Some(src),
             flags: m.flags,
             payload: Payload::from_body(src, m.body),
             headers: Headers::new(),
+            java_headers,
         }
     }
 }
@@ -316,6 +367,7 @@ impl Payload {
                 Payload::Parts(parts.collect())
             }
             Body::User(type_id, body) => Payload::Custom { type_id, body },
+            Body::Opaque(opaque) => Payload::Custom { type_id: opaque.type_id, body: opaque.bytes },
         }
     }
 }
@@ -325,6 +377,7 @@ impl ObjectValue {
         match self {
             ObjectValue::Str(s) | ObjectValue::JGroups(s) => s.len(),
             ObjectValue::ByteArray(b) | ObjectValue::JavaSerialized(b) => b.len(),
+            ObjectValue::Streamable(object) => object.encoded().len(),
             ObjectValue::Null
             | ObjectValue::Bool(_)
             | ObjectValue::Byte(_)
@@ -340,9 +393,10 @@ impl ObjectValue {
     fn into_object(self) -> Object {
         match self.into_value() {
             Value::Null => Object::Wrapped(None),
-            Value::Java(b) => {
-                let mut w = BytesMut::with_capacity(b.len() + 1);
-                Value::Java(b).encode_buffer(&mut w);
+            // This form has a length, so a receiver needs no decoder.
+            value @ (Value::Java(_) | Value::Streamable(_)) => {
+                let mut w = BytesMut::new();
+                value.encode_buffer(&mut w);
                 Object::Wrapped(Some(w.freeze()))
             }
             value => Object::Primitive(value),
@@ -353,6 +407,7 @@ impl ObjectValue {
         match self {
             ObjectValue::Null => Value::Null,
             ObjectValue::JavaSerialized(b) => Value::Java(b),
+            ObjectValue::Streamable(object) => Value::Streamable(object.encoded().clone()),
             ObjectValue::Bool(v) => Value::Bool(v),
             ObjectValue::Byte(v) => Value::Byte(v),
             ObjectValue::Char(v) => Value::Char(v),
@@ -373,6 +428,7 @@ impl ObjectValue {
             // Bytes that do not decode as a JGroups value are passed through unchanged.
             Some(Object::Wrapped(Some(b))) => Value::decode_buffer(b.clone())
                 .map_or(ObjectValue::JavaSerialized(b), Self::from_value),
+            Some(Object::Foreign(object)) => ObjectValue::Streamable(object),
             Some(other) => ObjectValue::JGroups(format!("{other:?}")),
         }
     }
@@ -392,7 +448,7 @@ impl ObjectValue {
             Value::Bytes(v) => ObjectValue::ByteArray(v),
             Value::Class(tag) => ObjectValue::JGroups(format!("class of tag {tag}")),
             Value::Streamable(b) => {
-                ObjectValue::JGroups(format!("streamable of {} bytes", b.len()))
+                Streamable::from_encoded(b).map_or(ObjectValue::Null, ObjectValue::Streamable)
             }
             Value::Java(b) => ObjectValue::JavaSerialized(b),
         }
@@ -443,6 +499,14 @@ macro_rules! values {
 values! {
     bool => Bool, i8 => Byte, i16 => Short, i32 => Int, i64 => Long, f32 => Float, f64 => Double,
     &str => Str, String => Str, Vec<u8> => ByteArray, Bytes => ByteArray,
+    Streamable => Streamable,
+}
+
+/// Encodes the address as JGroups' `UUID`, for a parameter of the type `org.jgroups.Address`.
+impl From<Address> for ObjectValue {
+    fn from(address: Address) -> Self {
+        Self::from_value(Value::from(&Object::Address(address.0.into())))
+    }
 }
 
 impl From<ObjectValue> for Payload {

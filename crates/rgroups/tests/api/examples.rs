@@ -48,8 +48,8 @@ fn examples_are_short() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
     for entry in std::fs::read_dir(folder).expect("the directory exists") {
         let path = entry.expect("a file").path();
-        // The `shop` example has its own tests.
-        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("shop")) {
+        // The applications with several files have their own tests.
+        if path.is_dir() {
             continue;
         }
         let lines = std::fs::read_to_string(&path).expect("text").lines().count();

@@ -47,6 +47,7 @@ mod stability;
 mod state;
 mod state_stream;
 mod store;
+mod streamable;
 mod tail;
 mod testnet;
 mod topics;

@@ -339,7 +339,7 @@ impl AsymEncrypt {
             cx.reject_peer(Rejection::GroupKeyMissing, sender, "its group key is ambiguous");
             return false;
         }
-        key.decrypt(&header, sender, message)
+        key.decrypt(&header, sender, message, |bytes| cx.decode_nested(bytes).ok())
             .ok_or_else(|| cipher::reject_invalid(NAME, sender, cx))
             .is_ok()
     }
@@ -359,7 +359,9 @@ pub(super) fn may_use_next_key(
     let is_other = |key: &&GroupKey| header.key_version.as_ref() != Some(&key.version);
     let next = keys.iter().skip_while(is_other).nth(1);
     !is_rgroups(sender)
-        && next.is_some_and(|next| next.decrypt(header, sender, &mut message.clone()).is_some())
+        && next.is_some_and(|next| {
+            next.decrypt(header, sender, &mut message.clone(), cipher::decode_on_trial).is_some()
+        })
 }
 
 /// Returns whether a message must be encrypted as a whole, because a Java member receives it.

@@ -12,7 +12,7 @@ use md5::{Digest as _, Md5};
 use rgroups_core::plan::PlanProblem;
 use rgroups_core::types::attributes::AttrValue;
 use rgroups_core::wire::header::{EncryptHeader, EncryptKind};
-use rgroups_core::wire::{self, Body, Decode as _, Encode as _, Header, ProtId};
+use rgroups_core::wire::{self, Body, Encode as _, Header, ProtId};
 use rgroups_core::{
     Batch, Cx, Facility, Flow, Interests, Message, Rejection, SendRefusal, Spec, Traffic, Uuid,
 };
@@ -204,12 +204,14 @@ impl GroupKey {
         Flow::Stop
     }
 
-    /// Decrypts a message of `sender`. Returns `None` if it is invalid.
+    /// Decrypts a message of `sender`. Returns `None` if it is invalid. `decode` decodes a message
+    /// that was encrypted as a whole.
     pub(super) fn decrypt(
         &self,
         header: &EncryptHeader,
         sender: Uuid,
         message: &mut wire::Message,
+        decode: impl FnOnce(Bytes) -> Option<wire::Message>,
     ) -> Option<()> {
         if !has_payload(message) {
             return Some(());
@@ -224,7 +226,7 @@ impl GroupKey {
         buffer.truncate(length);
         *payload = buffer.into();
         if header.needs_deserialization {
-            let inner = wire::Message::from_bytes(payload.clone()).ok()?;
+            let inner = decode(payload.clone())?;
             if inner.src.as_ref()?.uuid()? != sender {
                 return None;
             }
@@ -232,6 +234,11 @@ impl GroupKey {
         }
         Some(())
     }
+}
+
+/// Decodes a nested message without the application's decoders, which suffices to test a key.
+pub(super) fn decode_on_trial(bytes: Bytes) -> Option<wire::Message> {
+    wire::Message::decode_nested(None, bytes, &[]).ok()
 }
 
 /// Returns whether there is anything to encrypt. JGroups leaves an empty array as it is.

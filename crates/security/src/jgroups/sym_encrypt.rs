@@ -108,7 +108,8 @@ impl Protocol for SymEncrypt {
                 }
                 return false;
             }
-            let decrypted = key.decrypt(&header, sender, message);
+            let decrypted =
+                key.decrypt(&header, sender, message, |bytes| cx.decode_nested(bytes).ok());
             decrypted.ok_or_else(|| cipher::reject_invalid(NAME, sender, cx)).is_ok()
         });
     }

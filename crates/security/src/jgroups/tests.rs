@@ -11,7 +11,7 @@ const ID: ProtId = ProtId::SYM_ENCRYPT;
 
 fn decrypt(key: &GroupKey, sender: Uuid, mut message: Message) -> Option<Message> {
     let Header::Encrypt(header) = message.headers.remove(ID)? else { return None };
-    key.decrypt(&header, sender, &mut message).map(|()| message)
+    key.decrypt(&header, sender, &mut message, super::cipher::decode_on_trial).map(|()| message)
 }
 
 /// The first block is the example of FIPS 197, appendix C.1.
@@ -78,7 +78,10 @@ fn message_that_names_the_previous_key_but_uses_the_next_is_detected() {
         let Some(Header::Encrypt(mut header)) = message.headers.remove(ID) else { panic!() };
         header.key_version = Some(keys[0].version.clone());
         let is_dropped = may_use_next_key(&all, &header, java, &message);
-        (is_dropped, keys[0].decrypt(&header, java, &mut message).is_some())
+        (
+            is_dropped,
+            keys[0].decrypt(&header, java, &mut message, super::cipher::decode_on_trial).is_some(),
+        )
     };
     assert!((0..5_000).any(|n| receive(&keys[1], n).1), "padding does not detect a wrong key");
     assert!((0..5_000).all(|n| receive(&keys[1], n).0));

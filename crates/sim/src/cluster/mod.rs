@@ -442,6 +442,7 @@ impl Cluster {
             Some(to) => wire::Message::unicast(to, body),
             None => wire::Message::multicast(body),
         };
+        payloads::add_java_header(id, &mut message);
         message.flags = m.flags;
         message.flags.set(Flags::SERIALIZED, m.kind == Kind::Object);
         if m.oob {

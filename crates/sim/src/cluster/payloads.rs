@@ -7,7 +7,8 @@ use crate::history::MessageId;
 use crate::payload;
 use crate::payload::{Kind, MIN_LEN};
 use rgroups_core::Uuid;
-use rgroups_core::wire::{Body, Encode, Message};
+use rgroups_core::wire::foreign::ForeignHeader;
+use rgroups_core::wire::{Body, Encode, Header, Message, ProtId};
 use std::collections::BTreeMap;
 
 /// The properties that identify a short message: its sender, whether it is a multicast, its kind
@@ -23,6 +24,16 @@ pub(super) fn size(message: &Message) -> usize {
     match message.body {
         Body::Object(_) | Body::Composite(_) => message.encoded_len() + HEADER_ALLOWANCE,
         _ => message.length(),
+    }
+}
+
+/// Gives every second object and composite the header of a Java application. No member has its decoder,
+/// so receivers must infer its end, also in fragments and in wrapped or encrypted messages.
+pub(super) fn add_java_header(id: MessageId, message: &mut Message) {
+    if matches!(message.body, Body::Object(_) | Body::Composite(_)) && id.0 % 2 == 1 {
+        let bytes = format!("trace {}", id.0).into();
+        let header = ForeignHeader { magic: 1900, bytes, is_inferred: false };
+        message.headers.put(ProtId(1900), Header::Foreign(header.into()));
     }
 }
 

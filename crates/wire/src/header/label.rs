@@ -51,9 +51,11 @@ impl Header {
             Header::Encrypt(_) => ProtId::SYM_ENCRYPT,
             Header::Envelope(_) => ProtId::ENVELOPE,
             Header::Dh(_) => ProtId::DH_KEY_EXCHANGE,
-            Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) | Header::Custom(_) => {
-                ProtId(0)
-            }
+            Header::Perf(_)
+            | Header::RoundTrip(_)
+            | Header::Info(_)
+            | Header::Custom(_)
+            | Header::Foreign(_) => ProtId(0),
         }
     }
 
@@ -102,6 +104,7 @@ impl Header {
             Header::Dh(_) => f.write_str("DH"),
             Header::RoundTrip(_) => f.write_str("RTT"),
             Header::Info(h) => write!(f, "{} entries", h.entries.len()),
+            Header::Foreign(h) => write!(f, "magic id {}, {} bytes", h.magic, h.bytes.len()),
             Header::Custom(body) => write!(f, "{} bytes", body.len()),
         }
     }

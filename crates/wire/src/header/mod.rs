@@ -1,6 +1,6 @@
 //! Protocol headers.
 //!
-//! Headers have no length prefix, so an unknown header makes the rest of a frame unreadable. A
+//! Headers have no length prefix, so the end of an unknown one must be [inferred](crate::foreign). A
 //! single enum therefore covers the JGroups 5.5 header classes listed in [`class`], including those
 //! of protocols that rgroups does not implement.
 //!
@@ -57,6 +57,7 @@ pub use unicast::UnicastHeader;
 pub use verify::{VerifyHeader, VerifyKind};
 
 use crate::error::DecodeErrorKind;
+use crate::foreign::{Class, ForeignHeader};
 use crate::primitive::WriteExt;
 use crate::{Decode, Decoded, Encode, Extension, ProtId, Reader, Writer};
 use alloc::boxed::Box;
@@ -134,6 +135,8 @@ pub enum Header {
     Info(InfoHeader),
     /// An encoded [`CustomHeader`] (magic 21063).
     Custom(Box<bytes::Bytes>),
+    /// A header of a class that a Java application defines.
+    Foreign(Box<ForeignHeader>),
     /// An [envelope](crate::envelope) (magic 88 under [`ProtId::ENVELOPE`]).
     Envelope(Extension),
 }
@@ -180,6 +183,7 @@ impl Header {
             Header::Unicast(_) => class::UNICAST4,
             Header::Info(_) => class::INFO,
             Header::Custom(_) => class::CUSTOM,
+            Header::Foreign(h) => h.magic,
         }
     }
 
@@ -232,13 +236,14 @@ impl Header {
             Header::RoundTrip(times) => times.iter().for_each(|t| w.i64(*t)),
             Header::Info(h) => h.encode(w),
             Header::Custom(body) => custom::encode(body, w),
+            Header::Foreign(h) => w.put(&h.bytes),
             Header::Heartbeat | Header::Batch2 | Header::Counter => {}
         }
     }
 
     /// Reads the body of the header class `magic`, as a header of protocol `prot`.
     ///
-    /// An unknown class is an error, because the end of its body cannot be determined.
+    /// A foreign class is an error unless `r` has its decoder.
     #[inline]
     pub fn decode(prot: ProtId, magic: i16, r: &mut Reader) -> Decoded<Self> {
         Ok(match magic {
@@ -293,7 +298,12 @@ impl Header {
             class::FD_SOCK2 => Header::FdSock2(Box::new(Decode::decode(r)?)),
             class::BATCH2 => Header::Batch2,
             class::CUSTOM => Header::Custom(custom::decode(r)?),
-            n => return Err(r.error(field, DecodeErrorKind::UnknownHeader(n))),
+            _ => {
+                let unknown = DecodeErrorKind::UnknownHeader(magic);
+                let body = r.foreign_body(Class::Magic(magic), field, unknown)?;
+                let bytes = bytes::Bytes::copy_from_slice(&body);
+                Header::Foreign(Box::new(ForeignHeader { magic, bytes, is_inferred: false }))
+            }
         })
     }
 }

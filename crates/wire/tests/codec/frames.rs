@@ -164,7 +164,7 @@ fn user_message_decodes_alone_but_not_in_a_list() {
         Frame { version: Version::CURRENT, multicast: true, body: FrameBody::Single(user.clone()) };
     assert_eq!(Frame::decode(single.to_bytes()), Ok(single));
     let error = Frame::decode(list(vec![user]).to_bytes()).unwrap_err();
-    assert_eq!(error.kind, DecodeErrorKind::BadTag(40));
+    assert_eq!(error.kind, DecodeErrorKind::UnknownMessageType(40));
 }
 
 #[test]

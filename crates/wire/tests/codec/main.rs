@@ -7,6 +7,7 @@ mod golden;
 mod net;
 
 mod captures;
+mod foreign;
 mod frames;
 mod java_streams;
 mod layouts;

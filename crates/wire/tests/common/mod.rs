@@ -38,6 +38,12 @@ pub fn java_vectors() -> Vec<Vector> {
     read(include_str!("../../testdata/vectors/java_streams.json"))
 }
 
+/// Returns a list and a single message that JGroups 5.5.6 wrote with an application's classes: the
+/// header 1900 (an int), and the object `Order` (a long and a double).
+pub fn foreign_vectors() -> Vec<Vector> {
+    read(include_str!("../../testdata/vectors/foreign.json"))
+}
+
 fn read(text: &str) -> Vec<Vector> {
     let list: Vec<Json> = serde_json::from_str(text).unwrap();
     let text = |v: &Json, key: &str| v[key].as_str().unwrap().to_string();

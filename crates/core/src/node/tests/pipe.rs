@@ -91,7 +91,7 @@ impl Protocol for StubTransport {
                     }
                 }
             }
-            NetEvent::Undecodable { .. } => {
+            NetEvent::Undecodable { .. } | NetEvent::Foreign { .. } => {
                 cx.drop_from_peer(crate::DropReason::Undecodable, None);
             }
             // These tests send no message runs.

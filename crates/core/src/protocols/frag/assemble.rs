@@ -19,8 +19,9 @@ use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
+use crate::wire::foreign::{Decoders, Unreadable};
 use crate::wire::header::FragHeader;
-use crate::wire::{Body, Flags, Reader};
+use crate::wire::{Body, Flags};
 use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -43,6 +44,10 @@ pub(super) type StreamKind = (bool, bool);
 /// All messages in reassembly.
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
+    /// The decoders for messages that were fragmented in their encoded form.
+    pub(super) decoders: Decoders,
+    /// Why the last such message did not decode. The caller of [`Assembler::add`] reports it.
+    pub(super) unreadable: Option<Unreadable>,
     senders: BTreeMap<Uuid, Sender>,
     /// The last serial assigned. A serial identifies a message locally, until it is consumed.
     next_serial: u32,
@@ -298,7 +303,11 @@ impl Assembler {
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
         let first_seqno = assembly.first_seqno;
-        match assembly.finish(f, original) {
+        let decode = |type_id, bytes| {
+            let decoded = wire::Message::decode_nested(type_id, bytes, self.decoders);
+            decoded.map_err(|unreadable| self.unreadable = Some(unreadable)).ok()
+        };
+        match assembly.finish(f, original, decode) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
                 let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
@@ -573,7 +582,12 @@ impl Assembly {
 
     /// Returns the reassembled message, or `None` if it cannot be decoded. `f` is the header of any
     /// of its fragments.
-    fn finish(self, f: FragHeader, original: Option<&wire::Message>) -> Option<wire::Message> {
+    fn finish(
+        self,
+        f: FragHeader,
+        original: Option<&wire::Message>,
+        decode: impl FnOnce(Option<i16>, Bytes) -> Option<wire::Message>,
+    ) -> Option<wire::Message> {
         let mut first = self.first?;
         if let Some(original) = original {
             first.body = original.body.clone();
@@ -582,10 +596,7 @@ impl Assembly {
         let payload = Bytes::from(self.assembled);
         let is_untyped = matches!(first.body, Body::Fragment(_));
         if is_untyped || f.needs_deserialization {
-            let mut reader = Reader::new(payload);
-            let type_id =
-                if is_untyped { f.original_type } else { reader.i16("message type").ok()? };
-            let mut assembled = wire::Message::decode_untyped(type_id, &mut reader).ok()?;
+            let mut assembled = decode(is_untyped.then_some(f.original_type), payload)?;
             (assembled.dest, assembled.src) = (first.dest, first.src);
             return Some(assembled);
         }

@@ -37,6 +37,7 @@ impl PayloadArena {
             | Body::Nio { bytes: Some(b), .. }
             | Body::Fragment(b)
             | Body::User(_, b) => self.copy_out(b),
+            Body::Opaque(payload) => self.copy_out(&mut payload.bytes),
             // These bodies are empty or were allocated during decoding.
             Body::Bytes(None)
             | Body::Nio { bytes: None, .. }

@@ -382,7 +382,7 @@ impl Sequencer {
                 m.headers.remove(ProtId::SEQUENCER);
                 (src, m)
             }
-            SequencerKind::WrappedBcast => match m.unwrapped() {
+            SequencerKind::WrappedBcast => match m.unwrapped_by(|b| cx.decode_nested(b).ok()) {
                 Some((sender, _)) if joins(sender, cx) && self.sequencer() == Some(src) => {
                     return self.delivering.awaiting_joiner_view.push(m);
                 }

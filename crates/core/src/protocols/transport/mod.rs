@@ -19,6 +19,7 @@
 
 mod bundler;
 mod config;
+mod foreign;
 mod lost_connections;
 mod packet;
 mod paths;
@@ -82,6 +83,7 @@ pub struct Transport {
     view: Option<Arc<View>>,
     /// Departed members and the time they left. Entries expire after [`LEAVE_GRACE`].
     departed: BTreeMap<Uuid, Time>,
+    foreign: foreign::ForeignPackets,
     counters: Counters,
 }
 
@@ -125,6 +127,7 @@ impl Transport {
             unresolved: UnresolvedQueues::default(),
             view: None,
             departed: BTreeMap::new(),
+            foreign: foreign::ForeignPackets::default(),
             counters: Counters::default(),
         }
     }
@@ -407,6 +410,7 @@ impl Protocol for Transport {
         match ev {
             NetEvent::Frame { frame, from } => self.receive(frame, from, cx),
             NetEvent::Run { start, payloads, from } => self.receive_run(start, payloads, from, cx),
+            NetEvent::Foreign { packet, from } => self.receive_foreign(packet, from, cx),
             NetEvent::Undecodable { error, from } => cx.drop_undecodable(error, from),
             NetEvent::ConnectionRefused(at) => {
                 cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))

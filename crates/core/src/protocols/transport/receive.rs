@@ -70,6 +70,20 @@ impl Transport {
         self.receive_messages(frame, from, true, cx);
     }
 
+    /// Handles a packet that contains a foreign class.
+    #[inline(never)]
+    pub(super) fn receive_foreign(
+        &mut self,
+        packet: Bytes,
+        from: Option<SocketAddr>,
+        cx: &mut Cx<'_>,
+    ) {
+        if let Some(mut frame) = self.foreign.decode(packet, from, cx) {
+            cx.inner.wire_ids.apply_to_frame(&mut frame);
+            self.receive(frame, from, cx);
+        }
+    }
+
     fn count_packet(&mut self, from: Option<SocketAddr>, multicast: bool) {
         if let (Some(paths), Some(from)) = (&mut self.paths, from) {
             paths.count_received(from, multicast);
@@ -261,7 +275,12 @@ impl Transport {
             (Received::Packet(bytes), ..) => {
                 match Frame::decode_for(cx.group().wire, &cx.group().cluster, bytes) {
                     Ok(frame) => self.receive_messages(frame, from, false, cx),
-                    Err(error) => cx.drop_undecodable(error, from),
+                    Err((error, packet)) if error.is_foreign() => {
+                        if let Some(frame) = self.foreign.decode(packet, from, cx) {
+                            self.receive_messages(frame, from, false, cx);
+                        }
+                    }
+                    Err((error, _)) => cx.drop_undecodable(error, from),
                 }
             }
             (Received::Respond(body), Rtt::Request(index), Some(at)) => {

@@ -21,6 +21,7 @@
 //! state transfer marked with `Hints::IN_STATE` and `Hints::MISSING_FROM_STATE`.
 
 use super::{CallAnswer, Failure, Invocation, Reply};
+use crate::wire::foreign::Decoders;
 use crate::wire::header::CorrelatorKind;
 use crate::wire::throwable::JavaException;
 use crate::wire::{
@@ -113,10 +114,14 @@ impl From<Invocation> for Request {
 
 /// Decodes a request, or returns `None` if it is malformed. The format for the response is returned
 /// in either case.
-pub(crate) fn read_request(from_rgroups: bool, body: &Body) -> (PayloadFormat, Option<Request>) {
+pub(crate) fn read_request(
+    from_rgroups: bool,
+    body: &Body,
+    decoders: Decoders,
+) -> (PayloadFormat, Option<Request>) {
     match body {
         Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if from_rgroups => {
-            (PayloadFormat::Rgroups, read_rgroups_request(bytes))
+            (PayloadFormat::Rgroups, read_rgroups_request(bytes, decoders))
         }
         Body::Bytes(bytes) | Body::Nio { bytes, .. } => {
             let args = bytes.clone().unwrap_or_default();
@@ -130,7 +135,10 @@ pub(crate) fn read_request(from_rgroups: bool, body: &Body) -> (PayloadFormat, O
             (PayloadFormat::DispatcherBytes, Some(invocation.into()))
         }
         Body::Object(Some(object)) => {
-            let call = MethodCall::from_object(object).and_then(Result::ok);
+            let call = match MethodCall::from_object(object, decoders) {
+                Some(call) => call.ok(),
+                None => unnamed_call(body),
+            };
             (PayloadFormat::Object, call.map(|call| Invocation::Values(call).into()))
         }
         Body::Object(None)
@@ -138,11 +146,20 @@ pub(crate) fn read_request(from_rgroups: bool, body: &Body) -> (PayloadFormat, O
         | Body::Composite(_)
         | Body::Fragment(_)
         | Body::Batch { .. }
-        | Body::User(..) => (PayloadFormat::Object, None),
+        | Body::User(..)
+        | Body::Opaque(_) => (PayloadFormat::Object, None),
     }
 }
 
-fn read_rgroups_request(bytes: &Bytes) -> Option<Request> {
+/// Converts a `Streamable` request of another class than `MethodCall`, such as a subclass with an
+/// encoding of its own, into the only argument of the method with the empty name.
+fn unnamed_call(body: &Body) -> Option<MethodCall> {
+    let request = value_of(body).filter(|value| matches!(value, Value::Streamable(_)))?;
+    let method = crate::wire::Method::Named { name: String::new(), types: Vec::new() };
+    Some(MethodCall { method, args: [request].into() })
+}
+
+fn read_rgroups_request(bytes: &Bytes, decoders: Decoders) -> Option<Request> {
     let mut r = Reader::new(bytes.clone());
     let kind = r.u8("request").ok()?;
     let remaining = u64::try_from(r.clong("deadline").ok()?).ok()?;
@@ -157,6 +174,7 @@ fn read_rgroups_request(bytes: &Bytes) -> Option<Request> {
             Invocation::Bytes { method, args: r.rest() }
         }
         VALUES => {
+            let mut r = r.with_decoders(decoders);
             let call = MethodCall::decode(&mut r).ok()?;
             r.finish("request").ok()?;
             Invocation::Values(call)
@@ -308,6 +326,11 @@ pub(crate) fn read_response(
     kind: CorrelatorKind,
     body: &Body,
 ) -> Option<CallAnswer> {
+    if let Body::Opaque(payload) = body {
+        let message =
+            alloc::format!("the caller has no decoder for {} in the response", payload.class);
+        return Some(CallAnswer::Failed(Failure::Error { class: None, message }));
+    }
     let thrown = match (payload_format, kind) {
         (_, CorrelatorKind::Request) => return None,
         (PayloadFormat::Rgroups, CorrelatorKind::Response) => {
@@ -381,7 +404,11 @@ fn value_of(body: &Body) -> Option<Value> {
             Object::Wrapped(Some(buffer)) => Value::decode_buffer(buffer.clone()).ok()?,
             other => Value::from(other),
         },
-        Body::Composite(_) | Body::Fragment(_) | Body::Batch { .. } | Body::User(..) => {
+        Body::Composite(_)
+        | Body::Fragment(_)
+        | Body::Batch { .. }
+        | Body::User(..)
+        | Body::Opaque(_) => {
             return None;
         }
     })

@@ -18,11 +18,12 @@ use super::{
 use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::small_map::SmallMap;
+use crate::wire::foreign::OpaquePayload;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
-    AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, Notice, Pool, Receipt,
-    ServiceRequest, Time, Uuid, View, wire,
+    AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, MessageBatch, MessageList,
+    Notice, Pool, Receipt, ServiceRequest, Time, Uuid, View, wire,
 };
 use alloc::format;
 use alloc::string::String;
@@ -113,18 +114,15 @@ impl RpcServer {
             consume(from, m.receipt, Disposition::Handled, cx);
             return None;
         }
-        let (payload_format, read) = forms::read_request(capabilities::is_rgroups(from), &m.body);
+        let (payload_format, read) =
+            forms::read_request(capabilities::is_rgroups(from), &m.body, cx.group().decoders);
         let caller = Caller { member: from, id: header.request, payload_format, flags: m.flags };
         if m.hints.contains(Hints::IN_STATE) {
             return caller.finish(m.receipt, CallAnswer::Failed(Failure::CoveredByState), cx);
         }
         let Some(forms::Request { invocation, remaining, headers }) = read else {
             self.counters.unreadable += 1;
-            let method = match &m.body {
-                Body::Object(Some(object)) => wire::MethodCall::number_of(object),
-                _ => None,
-            };
-            return caller.refuse(m.receipt, method, Failure::Unreadable, cx);
+            return caller.refuse_unreadable(m, cx);
         };
         if m.hints.contains(Hints::MISSING_FROM_STATE) {
             return caller.refuse(m.receipt, invocation.number(), Failure::MissingFromState, cx);
@@ -267,6 +265,43 @@ fn disposition_of(answer: &CallAnswer) -> Disposition {
 }
 
 impl Caller {
+    fn report_not_executed(self, method: Option<i16>, failure: Failure, cx: &mut Cx<'_>) {
+        if let Some(method) = method {
+            let notice = NotExecuted { from: self.member, method, failure };
+            cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, notice)));
+        }
+    }
+
+    /// Refuses a request that does not decode. If a foreign class is the cause, the application gets
+    /// the request as a skipped message, and so consumes it.
+    #[cold]
+    fn refuse_unreadable(self, m: &Message, cx: &mut Cx<'_>) -> Option<LocalResponse> {
+        let (method, class) = match &m.body {
+            Body::Object(Some(object)) => (
+                wire::MethodCall::number_of(object),
+                wire::MethodCall::unreadable_class(object, cx.group().decoders),
+            ),
+            _ => (None, m.unknown_class()),
+        };
+        let Some(class) = class else {
+            return self.refuse(m.receipt, method, Failure::Unreadable, cx);
+        };
+        self.report_not_executed(method, Failure::Unreadable, cx);
+        let text = format!("not executed: this rgroups member has no decoder for {class}");
+        let payload =
+            OpaquePayload { type_id: m.body.type_id(), class, bytes: bytes::Bytes::new() };
+        let mut skipped =
+            Message::from(wire::Message { body: Body::Opaque(payload.into()), ..m.wire.clone() });
+        skipped.receipt = m.receipt;
+        let list = MessageList {
+            from: self.member,
+            multicast: m.is_multicast(),
+            messages: [skipped].into(),
+        };
+        cx.notify_app(AppEvent::Deliver(MessageBatch::List(list)));
+        self.fail(text, cx)
+    }
+
     /// Responds with `failure`, and emits [`NotExecuted`] if the method has a number.
     #[cold]
     fn refuse(
@@ -276,10 +311,7 @@ impl Caller {
         failure: Failure,
         cx: &mut Cx<'_>,
     ) -> Option<LocalResponse> {
-        if let Some(method) = method {
-            let notice = NotExecuted { from: self.member, method, failure: failure.clone() };
-            cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, notice)));
-        }
+        self.report_not_executed(method, failure.clone(), cx);
         self.finish(receipt, CallAnswer::Failed(failure), cx)
     }
 

@@ -41,6 +41,9 @@ impl Item {
         match self {
             Self::Gap(gap) => Some(gap),
             Self::Overflow { count, .. } => Some(Gap::Overflow { count }),
+            Self::Event(Event::MessageSkipped { from, class }) => {
+                Some(Gap::Decode { from, why: format!("{class} has no decoder") })
+            }
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use super::receipt::{Claim, Receipt, Reporter, Share};
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
 use crate::driver::task_id::TaskId;
-use crate::{Address, Message};
+use crate::{Address, Event, Message};
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
 use rgroups_core::types::message_run::Account;
@@ -141,8 +141,8 @@ impl Reader {
             if let Some((from, dest, mut payloads)) = self.take_from_run(1) {
                 return Some(Delivery::Message(Message::received(from, dest, payloads.next()?)));
             }
-            if let Some(message) = self.take_from_list() {
-                return Some(Delivery::Message(message));
+            if let Some(delivery) = self.take_from_list() {
+                return Some(delivery);
             }
             match self.ready.pop_front()? {
                 Item::Messages(batch, share) => self.start(batch, share),
@@ -192,7 +192,7 @@ impl Reader {
     }
 
     #[inline(never)]
-    fn take_from_list(&mut self) -> Option<Message> {
+    fn take_from_list(&mut self) -> Option<Delivery> {
         let Cursor::List(messages) = &mut self.cursor else { return None };
         let message = messages.next()?;
         let (from, multicast) = self.source;
@@ -207,7 +207,12 @@ impl Reader {
         });
         self.seqno = message.numbered(from);
         self.position = position(from, &message);
-        Some(Message::delivered(Address(from), message.wire))
+        if let Some(class) = message.unknown_class() {
+            self.fail_last();
+            let skipped = Event::MessageSkipped { from: Address(from), class };
+            return Some(Delivery::Other(Item::Event(skipped)));
+        }
+        Some(Delivery::Message(Message::delivered(Address(from), message.wire)))
     }
 
     #[inline(never)]

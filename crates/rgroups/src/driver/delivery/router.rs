@@ -5,6 +5,7 @@ use super::receipt::Share;
 use crate::Address;
 use crate::driver::shared::Shared;
 use crate::log::log;
+use crate::streamable::Class;
 use crate::types::gap::Gap;
 use crate::types::stats::Stats;
 use bytes::{Bytes, BytesMut};
@@ -14,6 +15,7 @@ use rgroups_core::types::route::{frame_of, named_route};
 use rgroups_core::wire::route::{Route, RouteControl, RouteFrame, RouteKind, same_route_len};
 use rgroups_core::wire::{Body, ProtId};
 use rgroups_core::{Consumed, Disposition, Message, MessageBatch, MessageList, Time, Uuid};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -22,8 +24,11 @@ use std::time::Duration;
 /// least an eighth of the buffer that it keeps alive.
 pub(crate) const COPY_BELOW: u64 = 32 * 1024;
 
-/// The minimum interval of warnings about discarded calls.
+/// The minimum interval of warnings about discarded calls, and about each skipped class.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum number of classes that are named in one [`WARNING_INTERVAL`].
+const MAX_SKIPPED_CLASSES: usize = 16;
 
 /// The driver's end of the delivery path.
 #[derive(Debug)]
@@ -43,6 +48,8 @@ pub(crate) struct Router {
     key: Vec<u8>,
     wakers: Vec<Waker>,
     next_warning: Time,
+    /// The classes of skipped messages, each with the time of its next warning.
+    skipped_classes: BTreeMap<Class, Time>,
 }
 
 impl Router {
@@ -57,6 +64,7 @@ impl Router {
             key: Vec::new(),
             wakers: Vec::new(),
             next_warning: Time::ZERO,
+            skipped_classes: BTreeMap::new(),
         }
     }
 
@@ -72,6 +80,9 @@ impl Router {
                 is_rgroups(from) && run.payloads.iter().any(|p| RouteFrame::has_magic(p))
             }
             MessageBatch::List(list) => {
+                if let Some(class) = list.messages.iter().find_map(|m| m.unknown_class()) {
+                    self.warn_of_skipped_message(from, class);
+                }
                 list.messages.iter().any(|m| named_route(from, m).is_some())
             }
         };
@@ -205,6 +216,19 @@ impl Router {
 
     fn release(&mut self, batch: &MessageBatch, disposition: Disposition) {
         self.released.extend(batch.consumed().into_iter().map(|c| Consumed { disposition, ..c }));
+    }
+
+    #[cold]
+    fn warn_of_skipped_message(&mut self, from: Uuid, class: Class) {
+        let now = self.shared.clock.now();
+        let warned = &mut self.skipped_classes;
+        warned.retain(|_, next_warning| now < *next_warning);
+        if warned.len() < MAX_SKIPPED_CLASSES && !warned.contains_key(&class) {
+            log!(warn, self.shared, code = "RG0451";
+                "skipping messages of {}: {class} has no decoder", self.shared.label(Address(from))
+            );
+            warned.insert(class, now + WARNING_INTERVAL);
+        }
     }
 
     #[cold]

@@ -108,7 +108,7 @@ impl ValueCall {
             ObjectValue::Float(_) => JavaClass::Float,
             ObjectValue::Double(_) => JavaClass::Double,
             ObjectValue::ByteArray(_) => JavaClass::ByteArray,
-            ObjectValue::JavaSerialized(_) => JavaClass::Object,
+            ObjectValue::JavaSerialized(_) | ObjectValue::Streamable(_) => JavaClass::Object,
             // `JavaClass` has no variant for these values, so they are declared as `String`. A Java
             // method with a parameter of any other class cannot be found by name; call it by its
             // number (`MethodName::Numbered`).
