@@ -1,9 +1,12 @@
 import java.io.DataInput;
 import java.io.DataOutput;
 import java.io.IOException;
+import org.jgroups.Address;
+import org.jgroups.Event;
 import org.jgroups.JChannel;
 import org.jgroups.Message;
 import org.jgroups.ObjectMessage;
+import org.jgroups.UpHandler;
 import org.jgroups.blocks.ReplicatedHashMap;
 import org.jgroups.util.SizeStreamable;
 
@@ -12,7 +15,7 @@ import org.jgroups.util.SizeStreamable;
  *
  * <p>Stores orders in a replicated map and announces each to all members, until Enter is pressed.
  */
-public class Shop extends ReplicatedHashMap<String, Long> {
+public class Shop {
     public static class Order implements SizeStreamable {
         String shop;
         long number;
@@ -35,19 +38,33 @@ public class Shop extends ReplicatedHashMap<String, Long> {
         }
     }
 
-    Shop(JChannel channel) {
-        super(channel);
-    }
+    /** Receives the orders, and passes everything else on to the map. */
+    record OrderHandler(UpHandler map) implements UpHandler {
+        @Override
+        public Object up(Message message) {
+            if (message.getObject() instanceof Order order) {
+                System.out.println("received " + order.shop + " " + order.number);
+                return null;
+            }
+            return map.up(message);
+        }
 
-    @Override
-    public void receive(Message message) {
-        Order order = message.getObject();
-        System.out.println("received " + order.shop + " " + order.number);
+        @Override
+        public Object up(Event event) {
+            return map.up(event);
+        }
+
+        @Override
+        public UpHandler setLocalAddress(Address address) {
+            map.setLocalAddress(address);
+            return this;
+        }
     }
 
     public static void main(String[] args) throws Exception {
         try (JChannel channel = new JChannel(args[0]).name(args[1])) {
-            Shop orders = new Shop(channel);
+            ReplicatedHashMap<String, Long> orders = new ReplicatedHashMap<>(channel);
+            channel.setUpHandler(new OrderHandler(channel.getUpHandler()));
             orders.setBlockingUpdates(true);
             channel.connect("shop");
             orders.start(10_000);
