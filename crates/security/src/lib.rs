@@ -4,7 +4,7 @@
 //! | module | protects | with |
 //! |---|---|---|
 //! | [`datagram`] | whole datagrams | a cluster key from a [`Keyring`] |
-//! | [`stream`] | TCP connections | TLS 1.3, with a cluster key or with certificates |
+//! | [`stream`] | TCP connections | TLS 1.3 with a cluster key; TLS 1.3 or 1.2 with certificates |
 //! | `jgroups` (cargo feature `encrypt`) | payloads and joins | SYM_ENCRYPT, ASYM_ENCRYPT and AUTH |
 //!
 //! This crate implements no cryptographic primitive, and takes all randomness from the operating

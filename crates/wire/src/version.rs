@@ -15,9 +15,12 @@ impl Version {
     /// The oldest version whose wire format is supported.
     pub const OLDEST: Version = Version::new(5, 3, 8);
 
+    /// The newest supported minor version, as on the development branch of JGroups.
+    pub const NEWEST: Version = Version::new(5, 6, 0);
+
     /// The default release of each supported minor version, newest first.
-    pub const SUPPORTED: [Version; 3] =
-        [Self::CURRENT, Version::new(5, 4, 12), Version::new(5, 3, 23)];
+    pub const SUPPORTED: [Version; 4] =
+        [Self::NEWEST, Self::CURRENT, Version::new(5, 4, 12), Version::new(5, 3, 23)];
 
     /// Creates a version from its components.
     #[must_use]
@@ -42,7 +45,7 @@ impl Version {
     /// Returns whether a member can be configured to use the wire format of this version.
     #[must_use]
     pub const fn is_supported(self) -> bool {
-        self.0 >= Self::OLDEST.0 && self.0 >> 6 <= Self::CURRENT.0 >> 6
+        self.0 >= Self::OLDEST.0 && self.0 >> 6 <= Self::NEWEST.0 >> 6
     }
     /// Describes the setting with which a member interoperates with a peer of this version.
     #[must_use]
@@ -52,8 +55,8 @@ impl Version {
             false => format!(
                 "rgroups supports only JGroups {} to {}.{}",
                 Self::OLDEST,
-                Self::CURRENT.major(),
-                Self::CURRENT.minor()
+                Self::NEWEST.major(),
+                Self::NEWEST.minor()
             ),
         }
     }

@@ -73,6 +73,18 @@ fn operations_and_digests_are_printed() {
 }
 
 #[test]
+fn gc_runs_stability_and_previous_views_are_listed() {
+    let (net, port) = (Net::udp(), port());
+    let _a = member(&net, "A", port, &[]);
+    let entries = |keys: &[&str]| probe(port, keys).object("member")["entries"].clone();
+    let before = entries(&["jmx=STABLE.stable_sent", "op=STABLE.gc"]);
+    let after = entries(&["jmx=STABLE.stable_sent", "op=GMS.printPreviousViews"]);
+    assert_ne!(before["STABLE"], after["STABLE"]);
+    let views = after["GMS.printPreviousViews"].as_str().unwrap();
+    assert!(views.contains("[A|0] (1) joined=[A] removed=[]"), "{after}");
+}
+
+#[test]
 fn tcp_probe_discovers_all_members_from_one() {
     let (net, port) = (Net::udp(), port());
     let _a = member(&net, "A", port, &["enable_udp=false", "enable_tcp=true"]);

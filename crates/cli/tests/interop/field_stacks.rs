@@ -137,3 +137,32 @@ fn sequencer_above_fragmentation_orders_large_and_small_messages() {
         assert_eq!(first, second);
     });
 }
+
+#[test]
+#[ignore = "needs JGroups"]
+fn either_of_two_discovery_protocols_forms_the_group() {
+    for uses_multicast in [true, false] {
+        for names in [["J", "R"], ["R", "J"]] {
+            let world = TestGroup::new("tcp");
+            let start = |position: u16| {
+                let port = world.port;
+                let (mcast_port, seed) =
+                    if uses_multicast { (port, port + 5) } else { (port + position, port) };
+                let mping =
+                    format!("<MPING bind_addr='127.0.0.1' mcast_port='{mcast_port}'/><TCPPING");
+                let xml = world
+                    .plan("")
+                    .replace("<TCPPING", &mping)
+                    .replace(&format!("[{port}]"), &format!("[{seed}]"));
+                let member = world.member_with_xml(names[usize::from(position)], position, &xml);
+                // The first view shows that the member has joined without a merge.
+                let view = member.expect_line("^view ");
+                assert!(view.starts_with(&format!("view {position} ")), "{names:?}, {xml}: {view}");
+                member
+            };
+            let members = [start(0), start(1)];
+            members[0].expect_line("^view 1 ");
+            exchange_messages(&members);
+        }
+    }
+}

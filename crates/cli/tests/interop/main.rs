@@ -30,6 +30,7 @@ mod pairs;
 mod partition_filter;
 mod peer;
 mod perf_tools;
+mod receipts;
 mod report;
 mod rpc;
 mod security;

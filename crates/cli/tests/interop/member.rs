@@ -15,6 +15,7 @@
 //! | `expect KIND FROM N` | prints a `got` line once N messages have arrived |
 //! | `state SIZE` | generates the state that this member provides |
 //! | `fetch FROM`, `tries FROM` | fetches a state; `tries` prints a failure instead of panicking |
+//! | `flush MS`, `confirm MS [TO]` | prints the outcome of `flush` or `confirm_delivery` (Rust only) |
 //! | `tally` | prints the statistics of sent and received messages |
 //! | `kept` | prints the bytes retained for retransmission |
 //! | `counter NAME`, `credits`, `memory` | prints a metric, the waits for credit, or memory usage |
@@ -131,6 +132,9 @@ fn config(words: &[&str], partition_filter: &PartitionFilter) -> Config {
     let settings = words[4..].iter().filter(|setting| !setting.starts_with("zone="));
     settings.fold(Config::from_plan(plan), |config, setting| {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
+        if name == "rsvp" {
+            return config.with_rsvp();
+        }
         if name == "states" {
             return config.with_state_protocol(value).expect("a state transfer protocol");
         }
@@ -232,6 +236,26 @@ impl Member {
             ["ucast", to, text] => {
                 let to = self.address_of(to).expect("a member of this name");
                 self.send_message(Message::unicast(to, text.to_owned())).await;
+            }
+            [operation @ ("flush" | "confirm"), millis, ref to @ ..] => {
+                let timeout = Some(Duration::from_millis(millis.parse().expect("a number")));
+                let to = to.first().map(|name| self.address_of(name).expect("a member"));
+                let outcome = match operation {
+                    "flush" => self.channel.flush(timeout).await,
+                    _ => self.channel.confirm_delivery(to, timeout).await,
+                };
+                let outcome = outcome.expect("the stack has RSVP");
+                let names = |members: &[Address]| {
+                    let mut names: Vec<_> =
+                        members.iter().filter_map(|m| self.channel.name_of(*m)).collect();
+                    names.sort();
+                    names.join(",")
+                };
+                emit(&format!(
+                    "outcome acknowledged={} missing={}",
+                    names(&outcome.acknowledged),
+                    names(&outcome.missing)
+                ));
             }
             ["ignore", ref names @ ..] => {
                 let traffic_log = self.traffic_log();

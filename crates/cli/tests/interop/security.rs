@@ -216,3 +216,27 @@ fn auth_accepts_and_rejects_with_every_token() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs JGroups"]
+fn tls12_works_where_the_stack_file_asks_for_it() {
+    for (names, store) in [(["J", "R"], "rsa.p12"), (["R", "J"], "rsa.p12"), (["J", "R"], "ec.jks")]
+    {
+        let world = TestGroup::new("tcp").with_state("STATE_SOCK");
+        let tls = format!(
+            "<TCP tls.enabled='true' tls.protocols='TLSv1.2' tls.client_auth='NEED' \
+             tls.keystore_path='{}' tls.keystore_password='store-secret' ",
+            testdata(store)
+        );
+        let xml = world.plan("").replace("<TCP ", &tls);
+        let members = start(&world, &names, &xml);
+        exchange(&members);
+        members[0].send_line("state 1000000");
+        let state = members[0].expect_line("^state 1 1000000");
+        members[1].send_line(&format!("fetch {}", names[0]));
+        members[1].expect_line(&format!("^{state}$"));
+        let default = world.member_with_xml("R2", 2, &xml.replace("tls.protocols='TLSv1.2'", ""));
+        default.expect_line("^view 0 R2$");
+        default.expect_any("common TLS version", TIMEOUT);
+    }
+}

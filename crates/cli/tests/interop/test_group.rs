@@ -49,7 +49,7 @@ impl TestGroup {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let variable = match version {
             "5.5" => "RGROUPS_JGROUPS_CP".to_owned(),
-            older => format!("RGROUPS_JGROUPS_{}_CP", older.replace('.', "_")),
+            other => format!("RGROUPS_JGROUPS_{}_CP", other.replace('.', "_")),
         };
         let jgroups = std::env::var(&variable).expect(&variable);
         let class_path = format!("{}:{jgroups}", compile_java_members(&jgroups, version).display());
@@ -264,7 +264,7 @@ impl TestGroup {
     }
 
     /// Returns the path of this stack's stock file on the JGroups class path.
-    fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         let folders = self.class_path.split(':').map(std::path::Path::new);
         let mut files = folders.map(|folder| folder.join(format!("{}.xml", self.stack)));
         let file = files.find(|f| f.exists()).expect("the stock file is on the class path");

@@ -1,4 +1,5 @@
-//! Groups with members of JGroups 5.3 and 5.4, which need `wire_version`. `rpc` covers their RPCs.
+//! Groups with members of JGroups 5.3, 5.4 and 5.6, which need `wire_version`.
+//! `rpc` covers the RPCs of the older ones.
 
 use crate::field_stacks::{exchange_messages, start_pair};
 use crate::report::warnings;
@@ -78,4 +79,32 @@ fn other_version_is_named_with_the_setting_to_use() {
             );
         }
     });
+}
+
+#[test]
+#[ignore = "needs JGroups 5.6"]
+fn newer_java_member_works_under_either_coordinator() {
+    for transport in ["udp", "tcp"] {
+        for names in [["J", "R"], ["R", "J"]] {
+            join_transfer_merge_and_leave(&TestGroup::of_version(transport, "5.6"), names);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs JGroups 5.6"]
+fn newer_stock_files_and_direct_memory_work() {
+    for stack in ["udp", "udp-new", "tcp-nio"] {
+        let world = TestGroup::of_version(stack, "5.6");
+        let java = world.stock_java("J", 0, &[]);
+        java.expect_line("^view 0 ");
+        let members = [java, world.stock_rust("R", 1, &[])];
+        for member in &members {
+            member.expect_line("^view 1 J,R$");
+        }
+        exchange_messages(&members);
+    }
+    let world = TestGroup::of_version("udp", "5.6");
+    let xml = world.plan("").replace("<UDP ", "<UDP use_direct_memory='true' ");
+    exchange_messages(&start_pair(&world, ["J", "R"], &xml));
 }

@@ -90,6 +90,8 @@ fn check_conflicts(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
 fn may_share(service: Facility) -> bool {
     match service {
         Facility::FailureDetection | Facility::Faults | Facility::Discovery => true,
+        // Any discovery layer can send the response to an observer.
+        Facility::Service(id) => id == crate::protocols::observer::REPORTS,
         Facility::Transport
         | Facility::MergeDetection
         | Facility::Verification
@@ -104,8 +106,7 @@ fn may_share(service: Facility) -> bool {
         | Facility::Barrier
         | Facility::StateTransfer
         | Facility::TotalOrder
-        | Facility::Admission
-        | Facility::Service(_) => false,
+        | Facility::Admission => false,
     }
 }
 
@@ -241,9 +242,8 @@ pub(super) fn tls(c: &TcpConfig, problems: &mut Vec<PlanProblem>) {
         (true, None) => error("TCP.tls.enabled=true requires tls.keystore_path"),
         (true, Some(_)) => {}
     }
-    if c.tls_protocols.as_ref().is_some_and(|list| !list.split(',').any(|v| v.trim() == "TLSv1.3"))
-    {
-        error("TCP.tls.protocols must include TLSv1.3, the only version that rgroups supports");
+    if !c.allows_tls_version("TLSv1.3") && !c.allows_tls_version("TLSv1.2") {
+        error("TCP.tls.protocols must include TLSv1.3 or TLSv1.2");
     }
     if c.tls_client_auth != ClientAuth::Need {
         let what = "TCP.tls.client_auth is not NEED: a process without a certificate can join the \

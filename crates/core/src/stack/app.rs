@@ -22,6 +22,8 @@ pub enum Command {
     },
     /// Leaves the group. Completes with [`AppEvent::Disconnected`].
     Disconnect,
+    /// Makes STABLE send its report now (JGroups `STABLE.gc`). It has no result.
+    ReportStability,
     /// Sends a message.
     Send(SendRequest),
     /// Cancels an operation. A message that is not admitted yet is withdrawn

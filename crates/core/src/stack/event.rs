@@ -192,6 +192,8 @@ pub enum StabilityEvent {
     SuspendStable(Suspension, core::time::Duration),
     /// Down: ends the given suspension of STABLE.
     ResumeStable(Suspension),
+    /// Down, from an operator: STABLE sends its report without waiting for its timer.
+    ReportNow,
     /// Down, from GMS at a merge and from RSVP during a flush: the highest sequence numbers that
     /// these members have sent. Unlike `MergeDigest`, this skips no messages: reliable multicast
     /// requests the retransmission of any that it lacks up to these sequence numbers.
@@ -276,9 +278,39 @@ pub enum AckEvent {
         /// Its position in total order.
         ordered: Option<Box<Ordered>>,
     },
-    /// Up, from GMS: this member has answered a receipt request; see
-    /// [`receipt_request_header`](crate::types::message::receipt_request_header).
-    ReceiptConfirmed(Uuid),
+    /// Up, from reliable multicast: GMS must send a
+    /// [receipt request](crate::types::message::receipt_request_header) to this member (`None`: all).
+    ReceiptRequestDue(Option<Uuid>),
+    /// Down, from RSVP: a synchronous unicast that is a receipt request was sent.
+    ReceiptRequested {
+        /// The id of the send.
+        id: u64,
+        /// Its destination.
+        to: Uuid,
+    },
+    /// Down, from GMS: this member has answered some receipt request.
+    ReceiptArrived(Uuid),
+    /// Up, from reliable multicast: a member has answered a synchronous receipt request.
+    ReceiptConfirmed {
+        /// The id of the send.
+        id: u64,
+        /// The member.
+        by: Uuid,
+    },
+    /// Down, from RSVP, repeatedly during a flush: asks an rgroups member for `Receipts`.
+    CollectReceipts {
+        /// The member, which may be the local one.
+        sender: Uuid,
+        /// The last of its multicasts that the flush covers.
+        last: i64,
+    },
+    /// Up, from reliable multicast: the progress of the members that take no part in flushes.
+    Receipts {
+        /// The sender of the multicasts.
+        sender: Uuid,
+        /// The seqno up to which each of those members has consumed them.
+        consumed: Vec<(Uuid, i64)>,
+    },
     /// Down, from RSVP: retransmits a synchronous send to the members whose acknowledgement is
     /// overdue.
     RepeatSync {

@@ -217,6 +217,9 @@ impl Stack {
             Command::Disconnect => {
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
             }
+            Command::ReportStability => {
+                self.push_event(Dir::Down, Event::Stability(crate::StabilityEvent::ReportNow))
+            }
             Command::Consumed(list) => self.push_consumed(&list),
             cmd @ (Command::Send(_)
             | Command::Cancel(_)

@@ -219,6 +219,8 @@ pub enum Query<'a> {
     DiscoveryMethod(&'a Reply<String>),
     /// Whether a joiner may conclude that no group exists if it has found none (discovery).
     SearchStatus(&'a Reply<SearchStatus>),
+    /// Whether a discovery layer has yet to report the result of a joiner's search.
+    IsSearching(&'a Reply<bool>),
     /// Whether a joiner can find this member's group, by multicast or because the discovery source
     /// lists one of its members (discovery).
     IsDiscoverable(&'a Reply<bool>),
@@ -297,6 +299,8 @@ pub struct Outstanding {
 /// In each round, the members report to the coordinator what they have delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StabilityGauge {
+    /// Whether this member's multicasts wait because its send window is full.
+    pub window_full: bool,
     /// At the coordinator: the members that have not reported in the current round.
     pub waiting_for: Vec<Uuid>,
     /// At the coordinator: the senders that had unstable messages in the last complete round.

@@ -136,7 +136,13 @@ pub fn receipt_request_header() -> Header {
     )
 }
 
-/// Returns whether `m` is a [receipt request](receipt_request_header).
+/// Returns whether `m` is a [receipt request](receipt_request_header) of the application or of GMS.
+pub(crate) fn has_receipt_request_header(m: &wire::Message) -> bool {
+    matches!(m.headers.get(ProtId::GMS), Some(Header::Gms(h))
+        if h.kind == wire::header::GmsKind::GetDigestReq && h.merge_id.is_none())
+}
+
+/// Returns whether `m` is a [receipt request](receipt_request_header) of the application.
 pub(crate) fn is_receipt_request(m: &wire::Message) -> bool {
     m.headers.get(ProtId::GMS).is_some() && m.headers.ack_request().is_some()
 }

@@ -68,7 +68,7 @@ pub struct SyncOutcome {
     pub acknowledged: Vec<Address>,
     /// The members in `acknowledged` that sent no RSVP acknowledgement, but count as acknowledged
     /// because a lower protocol confirmed that they received the message. These are JGroups members
-    /// and, for [`Channel::confirm_delivery`], rgroups members without RSVP.
+    /// and, for [`Channel::confirm_delivery`] and a flush, rgroups members without RSVP.
     pub by_stability: Vec<Address>,
     /// Members that left the view before they acknowledged. They may or may not have the message.
     pub left: Vec<Address>,
@@ -77,8 +77,9 @@ pub struct SyncOutcome {
     /// Members that dropped or failed to process the message, or an earlier one whose failure no
     /// outcome has reported yet: a callback returned an error or panicked,
     /// [`Events::fail`](crate::Events::fail) was called, or the reader was dropped with messages
-    /// unread. A flush also lists members that lack messages of a sender that was removed during
-    /// it. Only at [`SyncLevel::OnDeliver`] and for a flush.
+    /// unread. A flush also lists members that may lack messages of a sender that was removed
+    /// during it, or of a JGroups sequencer in a stack without STABLE.
+    /// Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub failed: Vec<Address>,
     /// Members that had no reader for the message: no subscription to its topic, or no
     /// [`Events`](crate::Events) that returns raw messages. For a flush, members that have discarded
@@ -178,7 +179,7 @@ impl Channel {
     /// member's stack; see [`Config::with_rsvp`](crate::Config::with_rsvp). JGroups members, and
     /// rgroups members with RSVP, acknowledge once their application has consumed the messages. Other
     /// rgroups members acknowledge their arrival. rgroups applications receive the request as an empty
-    /// message with the flag `RSVP`, possibly twice; JGroups applications do not see it.
+    /// message with the flag `RSVP`; JGroups applications do not see it.
     ///
     /// With total order, a JGroups member other than the sequencer cannot confirm multicasts. They have
     /// been ordered when it acknowledges, and the sequencer retransmits them.
@@ -207,29 +208,17 @@ impl Channel {
             let message = message.into_framed().with_header(ProtId::GMS, receipt_request_header());
             self.send_synchronously(message, &RAW, sync)
         };
-        let mut outcome = request().await?;
-        let unconsumed: Vec<Address> =
-            outcome.by_stability.iter().copied().filter(|m| !m.is_rgroups()).collect();
-        if unconsumed.is_empty() {
+        let outcome = request().await?;
+        if to.is_none_or(|member| member.is_rgroups()) || outcome.by_stability.is_empty() {
             return Ok(outcome);
         }
-        // A JGroups member responds before its application sees the messages that arrived together with
+        // A JGroups member responds before its application sees the unicasts that arrived together with
         // the request. It processes a later request only after they have been consumed.
-        let second = request().await?;
-        for member in unconsumed.into_iter().filter(|m| !second.acknowledged.contains(m)) {
-            outcome.acknowledged.retain(|m| *m != member);
-            outcome.by_stability.retain(|m| *m != member);
-            if second.end == SyncEnd::Complete || second.left.contains(&member) {
-                outcome.left.push(member);
-            } else {
-                outcome.missing.push(member);
-                outcome.end =
-                    if second.end == SyncEnd::Closed { SyncEnd::Closed } else { SyncEnd::TimedOut };
-            }
+        let mut second = request().await?;
+        if second.end == SyncEnd::NotSent {
+            second.end = SyncEnd::TimedOut;
         }
-        outcome.failed.extend(second.failed.iter().filter(|m| outcome.acknowledged.contains(m)));
-        outcome.acknowledged.retain(|m| !second.failed.contains(m));
-        Ok(outcome)
+        Ok(second)
     }
 
     /// Sends `message` on `route`, and waits for its acknowledgements.
@@ -283,9 +272,11 @@ impl Channel {
     /// does not block senders, and does not cover later multicasts or any unicasts. For a sender
     /// that left before the flush, it covers the multicasts that each member has received.
     ///
-    /// A flush costs four small messages per other member. JGroups members do not take part. Their
-    /// multicasts are covered as far as some other member had received them, and they are listed in
-    /// `by_stability` once STABLE shows that they have all messages, or else in `missing`.
+    /// A flush costs four small messages per other member. JGroups members and members without RSVP
+    /// confirm the multicasts of rgroups members as for [`Channel::confirm_delivery`], and are listed
+    /// in `by_stability`. Their own multicasts are covered as far as a member with RSVP had received
+    /// them, and those of a JGroups member only at members with RSVP. If the sequencer is a JGroups
+    /// member, the other JGroups members are confirmed by STABLE, which can take over a minute.
     ///
     /// Do not call this from a task that reads events or a subscription, or from the handler of a call
     /// to all members: it would wait for itself, or for other members that do the same.

@@ -201,7 +201,7 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ignored(TCP, "max_send_buffers", NotApplicable, "the send queue is limited in bytes"),
     ignored(TCP, "copy_on_partial_write", NotApplicable, "sends are always non-blocking"),
     ignored(TCP, "reader_idle_time", NotApplicable, ONE_THREAD),
-    ignored(TCP, "use_direct_memory", NotApplicable, "direct memory is specific to the JVM"),
+    ignored(TP, "use_direct_memory", NotApplicable, "direct memory is specific to the JVM"),
     ignored(TCP, "log_accept_error", NotApplicable, LOGS),
     ignored(TCP, "log_details", NotApplicable, LOGS),
     ignored(TCP, "use_acks", NotApplicable, "JGroups 5.4.4 and later do not use it"),
@@ -440,7 +440,7 @@ pub(super) const TABLE: &[IgnoredAttribute] = &[
     ignored(GMS, "log_collect_msgs", NotApplicable, LOGS),
     ignored(GMS, "log_view_warnings", NotApplicable, LOGS),
     ignored(GMS, "num_prev_mbrs", NotApplicable, "no history of former members is kept"),
-    ignored(GMS, "num_prev_views", NotApplicable, "no history of views is kept"),
+    ignored(GMS, "num_prev_views", NotApplicable, "the history of views has a fixed size"),
     ignored(
         GMS,
         "max_leave_attempts",

@@ -2,10 +2,13 @@
 //! line that identifies the member, then one entry per requested key.
 
 use super::request::Request;
+use crate::ViewChange;
 use crate::config::Config;
+use crate::driver::command_queue::Request as DriverRequest;
 use crate::driver::shared::Shared;
 use crate::types::stats::{Credit, ForeignTraffic, Inspection, Stats, Window};
 use crate::types::view::View;
+use rgroups_core::Command;
 use rgroups_core::plan::ProtocolConfig;
 use std::net::SocketAddr;
 
@@ -30,15 +33,17 @@ const KEYS: &[&str] = &[
     "cluster=<pattern>",
 ];
 
-/// The supported operations. All are read-only.
+/// The supported operations. All but `gc` are read-only.
 const OPERATIONS: &[(&str, &str)] = &[
     ("TP", "printLogicalAddressCache"),
     ("NAKACK2", "printMessages"),
     ("NAKACK4", "printMessages"),
     ("STABLE", "printStability"),
+    ("STABLE", "gc"),
     ("UNICAST3", "printConnections"),
     ("UNICAST4", "printConnections"),
     ("GMS", "printMembers"),
+    ("GMS", "printPreviousViews"),
     ("MFC", "printCredits"),
     ("UFC", "printCredits"),
     ("CHANNEL", "printBlocked"),
@@ -55,6 +60,8 @@ pub(super) struct Snapshot<'a> {
     pub(super) config: &'a Config,
     pub(super) view: Option<View>,
     pub(super) inspection: Inspection,
+    /// The recent view changes, if the request needs them.
+    pub(super) history: Vec<ViewChange>,
     pub(super) stats: Stats,
 }
 
@@ -127,10 +134,10 @@ impl Snapshot<'_> {
         self.attributes(protocol, &wanted)
     }
 
-    /// Returns all counters and attributes, and the output of all operations.
+    /// Returns all counters and attributes, and the output of all operations that print.
     fn dump(&self) -> Vec<(String, String)> {
         let mut all = self.attributes("", &[]);
-        for operation in self.operations("") {
+        for operation in self.operations("").into_iter().filter(|name| name.contains(".print")) {
             all.extend(self.operation(&operation));
         }
         all
@@ -279,6 +286,14 @@ impl Snapshot<'_> {
             Some((_, "printMessages")) => self.windows(|kind| kind == "multicast"),
             Some((_, "printConnections")) => self.windows(|kind| kind != "multicast"),
             Some((_, "printStability")) => self.stability(),
+            Some((_, "printPreviousViews")) => self.previous_views(),
+            Some((_, "gc")) if self.inspection.stability.is_none() => {
+                "the stack has no STABLE".to_owned()
+            }
+            Some((_, "gc")) => {
+                self.shared.commands.push(DriverRequest::Command(Command::ReportStability));
+                "requested a stability report".to_owned()
+            }
             Some((_, "printBlocked")) => self.blocked(),
             Some((_, "printSuspects")) => self.labels(&self.inspection.suspects),
             Some((_, "printForeignTraffic")) => self.foreign_traffic(),
@@ -287,6 +302,23 @@ impl Snapshot<'_> {
             None => "no such operation; request `ops` for the list".to_owned(),
         };
         vec![(which.to_owned(), format!("\n{value}"))]
+    }
+
+    /// Formats the recent view changes, oldest first.
+    fn previous_views(&self) -> String {
+        let line = |change: &ViewChange| {
+            let removed: Vec<_> = change.removed.iter().map(|(member, _)| *member).collect();
+            format!(
+                "[{}|{}] ({}) joined=[{}] removed=[{}] unix_ms={}",
+                self.shared.label(change.view.creator),
+                change.view.id,
+                change.size,
+                self.labels(&change.joined),
+                self.labels(&removed),
+                change.unix_ms
+            )
+        };
+        self.history.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
     fn windows(&self, kinds: impl Fn(&str) -> bool) -> String {

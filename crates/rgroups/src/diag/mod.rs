@@ -4,7 +4,7 @@
 //! The handler is disabled by default. When enabled, it joins the diagnostics multicast group only
 //! on the transport's interface (or on `diag.bind_interfaces`), and serves other networks only if a
 //! passcode is configured. Request size, response size and request rate are bounded. All requests
-//! are read-only.
+//! are read-only, except that `STABLE.gc` sends a periodic report early.
 
 mod answer;
 mod request;
@@ -113,10 +113,13 @@ impl RequestHandler {
         if !request.is_for(&shared.cluster) {
             return None;
         }
-        let inspection = match request.keys.is_empty() {
-            true => Inspection::default(),
-            false => self.inspect(&shared)?,
-        };
+        let (mut inspection, mut history) = (Inspection::default(), Vec::new());
+        if !request.keys.is_empty() {
+            inspection = self.ask_driver(&shared, DriverRequest::Inspect)?;
+        }
+        if request.keys.iter().any(|key| key == "dump" || key.contains("printPreviousViews")) {
+            history = self.ask_driver(&shared, DriverRequest::Report)?.history;
+        }
         let stats = *shared.stats.lock().unwrap_or_else(PoisonError::into_inner);
         let view = shared.view.borrow().view.clone();
         let snapshot = Snapshot {
@@ -125,17 +128,22 @@ impl RequestHandler {
             config: &self.config,
             view,
             inspection,
+            history,
             stats,
         };
         Some(snapshot.answer(&request))
     }
 
-    /// Requests a snapshot of the protocols' state from the driver. The wait must be bounded: a
+    /// Requests a snapshot of the member's state from the driver. The wait must be bounded: a
     /// driver that is shutting down waits for this thread to exit, so an unbounded wait would
     /// deadlock.
-    fn inspect(&self, shared: &Shared) -> Option<Inspection> {
+    fn ask_driver<T>(
+        &self,
+        shared: &Shared,
+        request: fn(oneshot::Sender<T>) -> DriverRequest,
+    ) -> Option<T> {
         let (reply, mut answer) = oneshot::channel();
-        if !shared.commands.push(DriverRequest::Inspect(reply)) {
+        if !shared.commands.push(request(reply)) {
             return None;
         }
         let end = Instant::now() + INSPECT_TIMEOUT;

@@ -200,6 +200,28 @@ pub(crate) fn blocked(
         return;
     }
     let accounts: Vec<CreditAccount> = accounts(node).collect();
+    let slow = shared.labels(by);
+    let lacks_credit = accounts.iter().any(|a| a.shown < 0 && by.contains(&Address(a.peer)));
+    let stability = node.stack().ask(|reply| Query::Stability(reply));
+    if !lacks_credit && stability.is_some_and(|stability| stability.window_full) {
+        log!(warn, shared, code = "RG0410";
+            "send blocked for {seconds:.1} s because the send window is full of multicasts that \
+             are not yet stable; waiting for STABLE at {slow}. A member has not received or not \
+             reported them, or view changes keep restarting the round. Check the members with \
+             `rgroups status`, or raise NAKACK2.own_limit{suffix}"
+        );
+        return;
+    }
+    if !accounts.iter().any(|a| a.waiting > 0)
+        && node.stack().ask(|reply| Query::HasBoundedWindow(reply)) == Some(true)
+    {
+        log!(warn, shared, code = "RG0410";
+            "send blocked for {seconds:.1} s waiting for acknowledgements from {slow}. Either the \
+             application on {slow} reads its events too slowly, or the network to it is slow. \
+             Speed up the receiver, or raise the capacity of NAKACK4 or UNICAST4{suffix}"
+        );
+        return;
+    }
     let one = |m: &Address| {
         // A member has a multicast and a unicast credit account. Report the one with less credit,
         // which is the one that blocks the send. `shown` is the balance minus the cost of the next
@@ -211,7 +233,6 @@ pub(crate) fn blocked(
         }
     };
     let blockers = by.iter().map(one).collect::<Vec<_>>().join(", ");
-    let slow = shared.labels(by);
     log!(warn, shared, code = "RG0410";
         "send blocked for {seconds:.1} s waiting for credit from {blockers}. Either the \
          application on {slow} reads its events too slowly, or the network to it is slow. Speed \

@@ -306,9 +306,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0410",
         None,
-        "a send is blocked by flow control because a receiver has not yet processed earlier \
+        "a send is blocked because a receiver has not yet processed or confirmed earlier \
          messages",
-        "the named member reads too slowly: speed it up, or raise max_credits",
+        "speed up the named member, or raise the limit that the warning names",
     ),
     code(
         "RG0411",

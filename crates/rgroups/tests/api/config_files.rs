@@ -336,11 +336,13 @@ fn hosts_file_replaces_initial_hosts() {
 fn wire_version_accepts_the_supported_releases() {
     let text = tcp_stack("", "");
     let with = |version| loader().define("rgroups.wire_version", version);
-    for (written, version) in [("5.3", "5.3.23"), ("5.3.8", "5.3.8"), ("5.5.2.Final", "5.5.2")] {
+    for (written, version) in
+        [("5.6", "5.6.0"), ("5.3", "5.3.23"), ("5.3.8", "5.3.8"), ("5.5.2.Final", "5.5.2")]
+    {
         let config = with(written).load_xml(&text).expect("loads");
         assert_eq!(config.plan().wire().version.to_string(), version);
     }
-    for version in ["5.2", "5.3.7", "5.6.0", "5.4.64", "5"] {
+    for version in ["5.2", "5.3.7", "5.7.0", "5.4.64", "5"] {
         assert!(refusal(&with(version), &text).contains("RG0102"), "{version}");
     }
     let acks = tcp_stack("use_acks=\"true\"", "");

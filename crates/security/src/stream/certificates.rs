@@ -116,21 +116,32 @@ impl Files {
         let trust = Arc::new(
             trust.ok_or_else(|| format!("TCP.tls.truststore_path: {path:?} has no certificate"))?,
         );
-        let client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
+        let versions = protocol_versions(config);
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions)
             .map_err(|e| e.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(trust.clone())
             .with_client_cert_resolver(own.clone());
         let server = ServerConfig::builder_with_provider(Arc::new(server_provider(config)))
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|_| "TCP.tls.cipher_suites has no supported cipher suite of TLS 1.3")?;
+            .with_protocol_versions(&versions)
+            .map_err(|_| "TCP.tls.cipher_suites has no supported cipher suite for tls.protocols")?;
         let server = match config.tls_client_auth {
             ClientAuth::None => server.with_no_client_auth(),
             ClientAuth::Want | ClientAuth::Need => server.with_client_cert_verifier(trust),
         };
-        Ok(Configs::new(client, server.with_cert_resolver(own.clone())))
+        let mut server = server.with_cert_resolver(own.clone());
+        // The extended master secret (RFC 7627) binds the keys of TLS 1.2 to the handshake.
+        client.require_ems = true;
+        server.require_ems = true;
+        Ok(Configs::new(client, server))
     }
+}
+
+fn protocol_versions(config: &TcpConfig) -> Vec<&'static rustls::SupportedProtocolVersion> {
+    let supported = [("TLSv1.3", &rustls::version::TLS13), ("TLSv1.2", &rustls::version::TLS12)];
+    let allowed = supported.into_iter().filter(|(name, _)| config.allows_tls_version(name));
+    allowed.map(|(_, version)| version).collect()
 }
 
 /// Returns the provider with the cipher suites that accepted connections may use.

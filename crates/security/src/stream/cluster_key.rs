@@ -91,17 +91,26 @@ impl Authenticator {
     }
 }
 
+fn reject_tls12(
+    _: &[u8],
+    _: &CertificateDer<'_>,
+    _: &DigitallySignedStruct,
+    _: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+}
+
 /// Implements the methods that the verifier traits of both sides have in common. The type must have
-/// a method `verify` for TLS 1.3 signatures.
+/// a method `verify` for TLS 1.3 signatures. The argument verifies those of TLS 1.2.
 macro_rules! signature_methods {
-    () => {
+    ($verify_tls12:expr) => {
         fn verify_tls12_signature(
             &self,
-            _: &[u8],
-            _: &CertificateDer<'_>,
-            _: &DigitallySignedStruct,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+            $verify_tls12(message, certificate, signature, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -122,7 +131,7 @@ macro_rules! signature_methods {
 pub(super) use signature_methods;
 
 impl ServerCertVerifier for Authenticator {
-    signature_methods!();
+    signature_methods!(reject_tls12);
 
     fn verify_server_cert(
         &self,
@@ -141,7 +150,7 @@ impl ServerCertVerifier for Authenticator {
 }
 
 impl ClientCertVerifier for Authenticator {
-    signature_methods!();
+    signature_methods!(reject_tls12);
 
     fn verify_client_cert(
         &self,

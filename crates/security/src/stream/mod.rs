@@ -1,4 +1,4 @@
-//! TLS 1.3 for TCP connections, authenticated by a cluster key or by certificates.
+//! TLS for TCP connections, authenticated by a cluster key or by certificates.
 //!
 //! A [`TlsContext`] holds the settings of one member, and creates a [`Session`] for each connection.
 

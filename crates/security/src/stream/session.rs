@@ -242,8 +242,8 @@ impl Session {
             Error::AlertReceived(Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown) => {
                 (Rejection::Handshake, format!("the peer does not trust this member's certificate ({error})"))
             }
-            Error::AlertReceived(Alert::HandshakeFailure) | Error::PeerIncompatible(_) => {
-                (Rejection::Handshake, format!("both sides need TLS 1.3, and either both a cluster key or both certificates ({error})"))
+            Error::AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion) | Error::PeerIncompatible(_) => {
+                (Rejection::Handshake, format!("both sides need a common TLS version (TCP.tls.protocols), and either both a cluster key or both certificates ({error})"))
             }
             Error::DecryptError | Error::InvalidMessage(_) if self.is_established() => (Rejection::Forged, error.to_string()),
             _ => (Rejection::Handshake, error.to_string().escape_debug().to_string()),

@@ -162,6 +162,47 @@ mod with_certificates {
     }
 
     #[test]
+    fn tls12_is_used_only_on_request() {
+        for path in ["testdata/rsa.p12", "testdata/ec.jks", "testdata/version1.pem"] {
+            let with = |versions| {
+                open(&[("keystore_path", path), ("client_auth", "NEED"), ("protocols", versions)])
+                    .unwrap()
+            };
+            let (old, both) = (with("TLSv1.2"), with("TLSv1.2, TLSv1.3"));
+            Pair::connect(&old, &both).assert_works();
+            Pair::connect(&both, &old).assert_works();
+            assert_eq!(old.self_test(), crate::stream::SelfTest::Accepted);
+            for strict in [open(&[("keystore_path", path)]).unwrap(), keyed(1, &[])] {
+                for pair in [Pair::connect(&old, &strict), Pair::connect(&strict, &old)] {
+                    assert!(
+                        details(&pair).iter().all(|d| d.contains("TLS version")),
+                        "{:?}",
+                        pair.errors
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn tls12_rejects_an_invalid_handshake_signature() {
+        let old = open(&[("keystore_path", "testdata/rsa.p12"), ("protocols", "TLSv1.2")]).unwrap();
+        let [mut client, mut other, mut server] =
+            [Side::Client, Side::Client, Side::Server].map(|side| old.session(side).unwrap());
+        let forward = |from: &mut Session, to: &mut Session| {
+            let mut flight = Vec::new();
+            while from.wants_write() {
+                from.write_to(&mut flight).unwrap();
+            }
+            to.decrypt(&flight, &mut bytes::BytesMut::new())
+        };
+        // The server signs the random value of another client.
+        forward(&mut other, &mut server).unwrap();
+        let detail = forward(&mut server, &mut client).unwrap_err().detail;
+        assert!(detail.contains("BadSignature"), "{detail}");
+    }
+
+    #[test]
     fn client_auth_decides_whether_an_untrusted_client_is_accepted() {
         let client = context("testdata/ec.jks", "testdata/rsa.p12");
         let server =

@@ -137,8 +137,28 @@ impl Trust {
     }
 }
 
+/// Verifies a handshake signature of TLS 1.2. The function of rustls rejects X.509 version 1.
+fn verify_tls12(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signature: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = Leaf::parse(certificate)?.public_key_info;
+    let key =
+        webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+    // A scheme of TLS 1.2 does not determine the curve, so it can stand for several algorithms.
+    let schemes = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
+    for algorithm in schemes.flat_map(|(_, candidates)| *candidates) {
+        if key.verify_signature(*algorithm, message, signature.signature()).is_ok() {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+    }
+    Err(CertificateError::BadSignature.into())
+}
+
 impl ServerCertVerifier for Trust {
-    signature_methods!();
+    signature_methods!(verify_tls12);
 
     fn verify_server_cert(
         &self,
@@ -163,7 +183,7 @@ impl ServerCertVerifier for Trust {
 }
 
 impl ClientCertVerifier for Trust {
-    signature_methods!();
+    signature_methods!(verify_tls12);
 
     fn verify_client_cert(
         &self,

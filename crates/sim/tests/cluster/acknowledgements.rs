@@ -392,3 +392,55 @@ fn slow_member_is_awaited_across_sequencer_change() {
         assert_consumed_before_completion(&mut c, operation, &[operation], &format!("preset {i}"));
     }
 }
+
+/// Under loss, and while further JGroups members join, a flush ends without STABLE's timer, and only
+/// once the JGroups members have the multicasts of all senders.
+#[test]
+fn flush_collects_receipts_of_jgroups_members() {
+    for seed in 0..12 {
+        let plan = presets()[seed as usize % 4].clone();
+        let mut c = group(seed, if seed % 3 == 0 { ordered(plan, false) } else { plan });
+        for java in ["J", "K"] {
+            c.start_java(java);
+            let joined = |c: &Cluster| c.views().all(|view| view.cloned() == c.view("A"));
+            assert!(c.run_until(10 * SECOND, joined), "seed {seed}");
+            for sender in ["A", "C"] {
+                c.set_link(sender, java, Link { loss: 0.2, ..Link::lan() });
+            }
+            let sent = ["A", "C", "C"].map(|name| c.send(name, &multicast(false, 100)).unwrap());
+            let began = c.history().entries.len();
+            let operation = flush(&mut c, "B");
+            let ended = |c: &Cluster| outcome(c, operation).is_some_and(|(at, _)| at >= began);
+            assert!(c.run_until(10 * SECOND, ended), "seed {seed}");
+            let (at, outcome) = outcome(&c, operation).unwrap();
+            assert_eq!(outcome.acknowledged.len(), c.names().count(), "seed {seed}");
+            for m in sent {
+                assert!(
+                    consumed_at(&c, java, m).is_some_and(|consumed| consumed < at),
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+}
+
+/// Only STABLE shows that one JGroups member has the multicasts of another.
+#[test]
+fn flush_under_a_jgroups_sequencer_needs_stability() {
+    for (plan, limit, failed) in
+        [(StackPlan::udp(), 300 * SECOND, 0), (StackPlan::udp_new(), SECOND, 1)]
+    {
+        let mut c = Cluster::new(Settings::new(1, ordered(plan, false)));
+        for name in ["J", "K"] {
+            c.start_java(name);
+            c.run_for(3 * SECOND);
+        }
+        c.start("A");
+        c.run_for(3 * SECOND);
+        c.send("A", &multicast(false, 100));
+        let operation = flush(&mut c, "A");
+        c.run_for(limit);
+        let (_, outcome) = outcome(&c, operation).unwrap();
+        assert_eq!((outcome.acknowledged.len(), outcome.failed.len()), (3 - failed, failed));
+    }
+}

@@ -211,3 +211,25 @@ fn joiner_finds_a_coordinator_that_is_not_among_its_seeds() {
     c.start("D");
     assert!(c.run_until(SECOND, |c| sizes(c) == [3; 3]), "{:?}", sizes(&c));
 }
+
+#[test]
+fn joiner_waits_for_all_discovery_protocols() {
+    let mping = rgroups_core::protocols::discovery::MpingConfig::default;
+    for uses_multicast in [true, false] {
+        let seeds = rgroups_sim::cluster::transport_addresses(usize::from(!uses_multicast));
+        let plan = StackPlan::tcp(seeds);
+        for plan in
+            [plan.clone().insert_below("TCPPING", mping()), plan.insert_above("TCPPING", mping())]
+        {
+            let mut c = Cluster::new(Settings::new(1, plan));
+            if !uses_multicast {
+                c.drop_multicasts();
+            }
+            for name in ["A", "B"] {
+                c.start(name);
+                assert!(c.run_until(5 * SECOND, |c| c.view(name).is_some()));
+            }
+            assert_eq!(sizes(&c), [2, 2]);
+        }
+    }
+}

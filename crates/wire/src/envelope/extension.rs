@@ -195,6 +195,13 @@ pub enum Extension {
     PaddedProbe,
     /// Answers [`PaddedProbe`](Self::PaddedProbe).
     PaddedProbeAck,
+    /// Asks the receiver to collect receipts for its multicasts from the members without flush.
+    CollectReceipts {
+        /// The highest seqno to confirm.
+        last: i64,
+    },
+    /// The seqno up to which each member without flush has consumed the sender's multicasts.
+    Receipts(Vec<(Uuid, i64)>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -84,6 +84,8 @@ impl Extension {
             Self::RollCall(_) => control("RollCall", ProtId::FD_ALL3),
             Self::PaddedProbe => control("PaddedProbe", ProtId::VERIFY_SUSPECT2),
             Self::PaddedProbeAck => control("PaddedProbeAck", ProtId::VERIFY_SUSPECT2),
+            Self::CollectReceipts { .. } => control("CollectReceipts", ProtId::NAKACK2),
+            Self::Receipts(_) => control("Receipts", ProtId::NAKACK2),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

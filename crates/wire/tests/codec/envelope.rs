@@ -85,6 +85,8 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::RollCall(vec![MEMBER]), "2a 01 M"),
         (Extension::PaddedProbe, "2b"),
         (Extension::PaddedProbeAck, "2c"),
+        (Extension::CollectReceipts { last: 9 }, "2d 12"),
+        (Extension::Receipts(vec![(MEMBER, 9)]), "2e 01 M 12"),
     ]
 }
 

@@ -617,7 +617,10 @@ impl Protocol for Admission {
             Command::TakeState(take) => cx.raise(Dir::Down, StateEvent::TakeState(take)),
             Command::Backlog(backlog) => self.backlog = backlog,
             // The stack itself converts these into events and receipts.
-            Command::Connect { .. } | Command::Disconnect | Command::Consumed(_) => {}
+            Command::Connect { .. }
+            | Command::Disconnect
+            | Command::ReportStability
+            | Command::Consumed(_) => {}
         }
     }
 

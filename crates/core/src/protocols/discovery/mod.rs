@@ -9,6 +9,8 @@
 //! its recipient, so a process that has inherited an address drops it (decision 100). [`lookups`]
 //! gets seeds from an external source such as DNS, whereas [`address_lookup`] asks the group for the
 //! address of a known UUID.
+//!
+//! A stack may have several discovery layers. All of them search, and GMS combines their results.
 
 mod address_lookup;
 mod config;
@@ -501,7 +503,7 @@ impl Protocol for Discovery {
         match (dir, ev) {
             (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose, wanted })) => {
                 self.find(*purpose, wanted.clone(), cx);
-                Flow::Stop
+                Flow::Pass
             }
             (Dir::Down, Event::Discovery(DiscoveryEvent::ShareAddresses { to, members })) => {
                 // Where the transport multicasts, members announce their own addresses.
@@ -522,11 +524,11 @@ impl Protocol for Discovery {
                     }
                     self.arm_address_lookup(cx);
                 }
-                Flow::Stop
+                Flow::Pass
             }
             (Dir::Up, Event::Discovery(DiscoveryEvent::ConnectionRefused(at))) => {
                 self.on_refused(*at, cx);
-                Flow::Stop
+                Flow::Pass
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.install_view(v, cx);
@@ -598,6 +600,7 @@ impl Protocol for Discovery {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::SearchStatus(reply) => reply.send(self.search_status()),
+            Query::IsSearching(reply) => reply.send(self.search.is_some()),
             Query::IsDiscoverable(reply) => {
                 reply.send(self.requests_reach_all() || self.seeds.list_a_member(group))
             }

@@ -6,7 +6,6 @@
 //! [pending]: crate::protocols::gms::pending
 
 use super::Gms;
-use crate::types::capabilities;
 use crate::types::message::is_receipt_request;
 use crate::wire::{Address, Extension, Header, ProtId};
 use crate::{Batch, Cx, DropReason, Message};
@@ -42,10 +41,7 @@ impl Gms {
         while let Some(mut m) = rest.next() {
             if is_receipt_request(&m) {
                 m.headers.remove(ProtId::GMS);
-                // RSVP acknowledges the request if this member has it.
-                if !capabilities::flushes(cx.local()) && src != cx.local() {
-                    self.receive_digest_request(src, None, cx);
-                }
+                self.receive_receipt_request(src, cx);
             }
             let Some(header) = m.headers.remove(ProtId::GMS) else {
                 if let Some(extension) = m.headers.extension_of(ProtId::GMS) {

@@ -26,6 +26,8 @@ pub(super) struct JoinHistory {
     began: Option<Time>,
     /// The number of completed discovery rounds.
     rounds: u32,
+    /// What some discovery layers have found in this round, while others are still searching.
+    pub(super) partial_result: Vec<Found>,
     /// The number of join requests sent to each coordinator.
     requests: BTreeMap<Uuid, u32>,
     /// The view number in the latest challenge of each coordinator.
@@ -157,9 +159,9 @@ impl JoinHistory {
 
     /// Describes where discovery searched, which members responded, and the outcome.
     pub(super) fn describe(&self, cx: &Cx<'_>) -> String {
-        let method = cx
-            .ask_below(|reply| Query::DiscoveryMethod(reply))
-            .unwrap_or_else(|| String::from("by discovery"));
+        let methods = cx.ask_all_below(|reply| Query::DiscoveryMethod(reply));
+        let method =
+            if methods.is_empty() { String::from("by discovery") } else { methods.join(" and ") };
         let times = match self.rounds {
             1 => String::from("once"),
             n => format!("{n} times"),

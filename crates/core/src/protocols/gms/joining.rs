@@ -79,6 +79,7 @@ impl Gms {
     fn discover(&mut self, cx: &mut Cx<'_>) {
         // Discovery has its own timeout. This timer is a fallback for stacks without discovery.
         let until = cx.now + self.config.join_timeout * 2;
+        self.join.partial_result.clear();
         self.enter(Role::Discovering, cx);
         cx.arm(JOIN, until);
         cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None });
@@ -97,6 +98,12 @@ impl Gms {
             return;
         }
         let local = cx.local();
+        self.join.partial_result.extend_from_slice(members);
+        let is_conclusive = members.iter().any(|f| f.coordinator && self.join.trusts(f));
+        if !is_conclusive && cx.ask_all_below(|reply| Query::IsSearching(reply)).contains(&true) {
+            return;
+        }
+        let members = core::mem::take(&mut self.join.partial_result);
         let others: Vec<&Found> = members.iter().filter(|f| f.member != local).collect();
         self.join.record_discovery(&others, cx.now);
         let trusted = |f: &&&Found| f.coordinator && self.join.trusts(f);
@@ -368,5 +375,9 @@ impl Gms {
 }
 
 fn search_status(cx: &Cx<'_>) -> SearchStatus {
-    cx.ask_below(|reply| Query::SearchStatus(reply)).unwrap_or(SearchStatus::Conclusive)
+    let statuses = cx.ask_all_below(|reply| Query::SearchStatus(reply));
+    [SearchStatus::Extended, SearchStatus::SourceUnread]
+        .into_iter()
+        .find(|status| statuses.contains(status))
+        .unwrap_or(SearchStatus::Conclusive)
 }

@@ -147,9 +147,8 @@ impl Gms {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         }
         match (h.kind, &h.merge_id) {
-            (GmsKind::GetDigestReq, id) => {
-                self.receive_digest_request(src, id.is_some().then_some(msg), cx)
-            }
+            (GmsKind::GetDigestReq, Some(_)) => self.receive_digest_request(src, Some(msg), cx),
+            (GmsKind::GetDigestReq, None) => self.receive_receipt_request(src, cx),
             (GmsKind::GetDigestRsp, _) => self.receive_digest(src, msg, cx),
             (GmsKind::MergeReq, Some(id)) => self.receive_merge_request(src, id, msg, cx),
             (_, Some(id)) if self.merging.as_ref().is_none_or(|m| m.id != *id) => {

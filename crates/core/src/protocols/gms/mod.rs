@@ -519,6 +519,10 @@ impl Protocol for Gms {
                 self.abandon_evictions(Some(*op), &cause.refusal(Vec::new), cx);
                 Flow::Pass
             }
+            (Dir::Up, Event::Ack(crate::AckEvent::ReceiptRequestDue(to))) => {
+                cx.send_down(payload::receipt_request(*to));
+                Flow::Stop
+            }
             (Dir::Up, Event::Membership(MembershipEvent::NewerView(from))) => {
                 self.on_newer_view(*from, cx);
                 Flow::Stop

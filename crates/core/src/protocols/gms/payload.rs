@@ -191,6 +191,11 @@ pub(super) fn digest_request(id: &MergeId) -> Message {
     message(None, of_merge(GmsKind::GetDigestReq, id), Body::Empty, Flags::OOB)
 }
 
+/// Builds a [receipt request](crate::types::message::receipt_request_header) that no application sees.
+pub(super) fn receipt_request(to: Option<Uuid>) -> Message {
+    message(to, header(GmsKind::GetDigestReq), Body::Empty, Flags::NO_FC | Flags::NO_TOTAL_ORDER)
+}
+
 /// Builds the GET_DIGEST_RSP with this member's own digest entry.
 pub(super) fn digest_response(to: Uuid, me: Uuid, pair: SeqnoPair) -> Message {
     let own: Digest = [(me, pair)].into_iter().collect();

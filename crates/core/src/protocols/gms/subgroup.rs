@@ -105,13 +105,22 @@ impl Gms {
         cx.send_down(payload::digest_response(src, local, own));
     }
 
-    /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request of RSVP.
+    /// Answers a receipt request, unless RSVP reports the progress of this member to `src`.
+    pub(super) fn receive_receipt_request(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        use crate::types::capabilities::{flushes, is_rgroups};
+        let uses_rsvp = flushes(cx.local()) && is_rgroups(src);
+        if src != cx.local() && !uses_rsvp {
+            self.receive_digest_request(src, None, cx);
+        }
+    }
+
+    /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request.
     pub(super) fn receive_digest(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
         let is_awaited = matches!(self.merging.as_ref().map(|m| &m.contribution),
             Some(Contribution::Collecting { missing, .. }) if missing.contains(&src));
         match payload::read_digest_of(&msg.body, src) {
             Some(pair) if is_awaited => self.record_digest(src, pair, cx),
-            Some(_) => cx.raise(Dir::Up, AckEvent::ReceiptConfirmed(src)),
+            Some(_) => cx.raise(Dir::Down, AckEvent::ReceiptArrived(src)),
             None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }

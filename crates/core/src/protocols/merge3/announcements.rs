@@ -171,7 +171,10 @@ impl Merge3 {
     /// Schedules the coordinator's next search for other groups, if it is alone or if no joiner can
     /// find its group.
     pub(super) fn schedule_search(&mut self, cx: &mut Cx<'_>) {
-        let is_hidden = || cx.ask_below(|reply| Query::IsDiscoverable(reply)) == Some(false);
+        let is_hidden = || {
+            let replies = cx.ask_all_below(|reply| Query::IsDiscoverable(reply));
+            !replies.is_empty() && !replies.contains(&true)
+        };
         let searches =
             cx.group().is_coordinator() && (cx.group().members().len() == 1 || is_hidden());
         if !searches {

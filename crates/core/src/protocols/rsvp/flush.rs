@@ -11,9 +11,10 @@
 //! sequence number. With total order that is a seqno of the sequencer, so the reply includes the
 //! sequencer's position.
 //!
-//! A JGroups member does not take part. The flush covers those of its messages that some rgroups
-//! member had received when it replied, and the JGroups member counts as done once STABLE reports
-//! the target as stable.
+//! A JGroups member, or one without RSVP, does not take part. The flush covers those of its messages
+//! that some participant had received when it replied. It counts as done once every rgroups sender has
+//! its receipt for the target (decision 105). A JGroups sender collects no receipts, so if it is the
+//! sequencer, its multicasts must become stable instead.
 
 use super::Rsvp;
 use super::addressees::{Addressees, Status};
@@ -27,11 +28,11 @@ use crate::types::capabilities;
 use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered, StreamSeqnos};
 use crate::wire::{self, Flags};
 use crate::{
-    Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
+    AckEvent, Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
     StabilityEvent, Time, TimerKey, Uuid, ViewChange,
 };
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The interval at which requests without a reply are repeated.
@@ -92,6 +93,10 @@ impl Flushes {
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         check.timer(!self.started.is_empty(), FLUSH, "flushes");
+        for flush in self.started.values() {
+            let has_target = flush.unconfirmed.iter().all(|(m, _)| flush.target.contains_key(m));
+            check.require(has_target, "receipts are awaited only for senders in the target");
+        }
         if check.is_at_rest() {
             check.empty(self.started.len(), "flushes");
             check.empty(self.seqno_requests.len(), "first-phase flush requests");
@@ -122,10 +127,55 @@ struct Flush {
     addressees: Addressees,
     /// The [`ConsumptionStatus::failures`] of each member that has reached the target.
     failures: Vec<(Uuid, u64)>,
+    /// The pairs of a sender and a non-participant that is not known to have reached its target.
+    unconfirmed: BTreeSet<(Uuid, Uuid)>,
     repeat_at: Time,
 }
 
 impl Flush {
+    /// Determines what the non-participants must confirm, once the target is complete.
+    fn expect_receipts(&mut self, cx: &Cx<'_>) {
+        let sequencer = cx.ask_below(|reply| Query::Sequencer(reply)).unwrap_or_default();
+        let members: Vec<Uuid> = self.addressees.silent().filter(|m| !takes_part(*m, cx)).collect();
+        let has_stable = cx.ask_below(|reply| Query::Stability(reply)).is_some();
+        for (&sender, &last) in &self.target {
+            let collects_receipts = capabilities::is_rgroups(sender);
+            let is_covered = collects_receipts || Some(sender) == sequencer;
+            let is_known = cx.is_member(sender) || self.addressees.members().contains(&sender);
+            if last == 0 || !is_covered || !is_known {
+                continue;
+            }
+            for &member in members.iter().filter(|m| **m != sender) {
+                if cx.is_member(sender) && (collects_receipts || has_stable) {
+                    self.unconfirmed.insert((sender, member));
+                } else {
+                    self.addressees.settle(Status::Failed, |m| m == member);
+                }
+            }
+        }
+        self.confirm(|_, _, _| false, cx);
+    }
+
+    /// Removes the pairs for which `is_confirmed(sender, member, target)` holds, and marks the
+    /// non-participants without a remaining pair as done.
+    fn confirm(&mut self, is_confirmed: impl Fn(Uuid, Uuid, i64) -> bool, cx: &Cx<'_>) {
+        if !self.unreplied.is_empty() {
+            return;
+        }
+        self.unconfirmed
+            .retain(|&(sender, member)| !is_confirmed(sender, member, self.target[&sender]));
+        let awaited: BTreeSet<Uuid> = self.unconfirmed.iter().map(|(_, member)| *member).collect();
+        self.addressees.settle(Status::Inferred, |m| !takes_part(m, cx) && !awaited.contains(&m));
+    }
+
+    /// Asks the rgroups senders for the missing receipts.
+    fn request_receipts(&self, cx: &mut Cx<'_>) {
+        let senders: BTreeSet<Uuid> = self.unconfirmed.iter().map(|(sender, _)| *sender).collect();
+        for sender in senders.into_iter().filter(|m| capabilities::is_rgroups(*m)) {
+            cx.raise(Dir::Down, AckEvent::CollectReceipts { sender, last: self.target[&sender] });
+        }
+    }
+
     fn positions(&self) -> StreamSeqnos {
         StreamSeqnos {
             view: self.view,
@@ -143,6 +193,11 @@ impl Flush {
             *known = (*known).max(*n);
         }
     }
+}
+
+/// Returns whether `member` replies to the steps of this member's flushes.
+fn takes_part(member: Uuid, cx: &Cx<'_>) -> bool {
+    member == cx.local() || capabilities::flushes(member)
 }
 
 /// The condition that a first-phase reply waits for.
@@ -226,8 +281,7 @@ impl Rsvp {
         let number = self.flushes.last;
         let local = cx.local();
         let mut awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let unreplied =
-            awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
+        let unreplied = awaited.iter().copied().filter(|m| takes_part(*m, cx)).collect();
         // Administrative members take part in the first phase, as senders or as the sequencer.
         awaited.retain(|m| capabilities::is_visible_to(*m, local));
         self.flushes
@@ -244,6 +298,7 @@ impl Rsvp {
             view: self.streams.view(),
             addressees: Addressees::new(awaited),
             failures: Vec::new(),
+            unconfirmed: BTreeSet::new(),
             repeat_at: cx.now,
         };
         self.flushes.started.insert(number, flush);
@@ -304,6 +359,7 @@ impl Rsvp {
         {
             flush.repeat_at = now + REPEAT_AFTER;
             if flush.unreplied.is_empty() {
+                flush.request_receipts(cx);
                 let step = if flush.awaits_consumption {
                     FlushStep::AwaitTarget(flush.positions())
                 } else {
@@ -385,6 +441,7 @@ impl Rsvp {
         if let Some(flush) =
             self.flushes.started.get_mut(&number).filter(|f| f.unreplied.is_empty())
         {
+            flush.expect_receipts(cx);
             flush.repeat_at = now;
             self.advance_flushes(cx);
         }
@@ -485,15 +542,29 @@ impl Rsvp {
         }
     }
 
-    /// Marks the members that do not support flush as done if `stable`, which every member has
-    /// delivered, covers the target.
+    /// Records that every member has delivered up to `stable`, which replaces the receipts that a
+    /// JGroups sequencer does not collect.
     pub(super) fn flush_stable(&mut self, stable: &Digest, cx: &mut Cx<'_>) {
+        let is_stable = |sender, _, target| {
+            !capabilities::is_rgroups(sender)
+                && stable.get(sender).is_some_and(|pair| pair.delivered >= target)
+        };
+        self.confirm_flushes(is_stable, cx);
+    }
+
+    /// Records how far the non-participants have consumed the multicasts of `of`.
+    pub(super) fn flush_receipts(&mut self, of: Uuid, consumed: &[(Uuid, i64)], cx: &mut Cx<'_>) {
+        let is_consumed = |sender, member, target| {
+            sender == of && consumed.iter().any(|&(m, seqno)| m == member && seqno >= target)
+        };
+        self.confirm_flushes(is_consumed, cx);
+    }
+
+    /// Applies [`Flush::confirm`] to all flushes, and ends the complete ones.
+    fn confirm_flushes(&mut self, is_confirmed: impl Fn(Uuid, Uuid, i64) -> bool, cx: &mut Cx<'_>) {
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
-            let covers = |(m, n): (&Uuid, &i64)| stable.get(*m).is_none_or(|p| p.delivered >= *n);
-            if flush.unreplied.is_empty() && flush.target.iter().all(covers) {
-                flush.addressees.settle(Status::Inferred, |m| !capabilities::flushes(m));
-            }
+            flush.confirm(&is_confirmed, cx);
             if flush.addressees.is_settled() {
                 self.end_flush(number, SyncEnd::Complete, cx);
             }
@@ -511,6 +582,12 @@ impl Rsvp {
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
             flush.addressees.settle(Status::Left, |m| !view.keeps(m));
+            // A member may lack multicasts of a sender that has left without its receipt.
+            for &(_, member) in flush.unconfirmed.iter().filter(|(sender, _)| !view.keeps(*sender))
+            {
+                flush.addressees.settle(Status::Failed, |m| m == member);
+            }
+            flush.unconfirmed.retain(|(sender, member)| view.keeps(*sender) && view.keeps(*member));
             flush.view = flush.view.max(view.id.id);
             let was_in_second_phase = flush.unreplied.is_empty();
             flush.unreplied.retain(|m| view.keeps(*m));

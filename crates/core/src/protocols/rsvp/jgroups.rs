@@ -1,9 +1,8 @@
 //! Matches responses in JGroups' formats with their sends.
 //!
-//! These responses do not identify a send: an RSVP id has 16 bits and wraps around, and the
-//! response to a [receipt request](crate::types::message::receipt_request_header) has no id. They
-//! can also overtake each other. They are therefore counted, and the sends that share an id are
-//! acknowledged together, once the member has answered all of them.
+//! These responses do not identify a send: an RSVP id has 16 bits and wraps around. They can also
+//! overtake each other. They are therefore counted, and the sends that share an id are acknowledged
+//! together, once the member has answered all of them.
 
 use super::probes::SyncMulticast;
 use crate::types::capabilities::is_rgroups;
@@ -86,7 +85,7 @@ impl ExpectedResponses {
     /// Records a response of `member`, and returns the sends that it acknowledges.
     pub(super) fn record_response(&mut self, member: Uuid, id: ShortId) -> Option<SendIds> {
         let peer = self.peers.get_mut(&member)?;
-        peer.runs_rsvp |= id != RECEIPT;
+        peer.runs_rsvp = true;
         let unanswered = peer.unanswered.get_mut(&id)?;
         unanswered.count -= 1;
         if unanswered.count > 0 {
@@ -100,7 +99,7 @@ impl ExpectedResponses {
         while self.in_transit.front().is_some_and(|(oldest, _)| !oldest.is_queued(cx)) {
             self.in_transit.pop_front();
         }
-        if id != RECEIPT && send.is_queued(cx) {
+        if send.is_queued(cx) {
             self.in_transit.push_back((send, id));
         }
     }
@@ -110,11 +109,6 @@ impl ExpectedResponses {
         self.peers.retain(|member, _| view.contains(*member));
         for &member in view.members.iter() {
             let peer = self.peers.entry(member).or_default();
-            if view.reunites(member) {
-                // These requests may have been lost in the partition, and their id cannot be
-                // avoided.
-                peer.unanswered.remove(&RECEIPT);
-            }
             if !peer.has_joined && !is_rgroups(member) {
                 for (_, id) in &self.in_transit {
                     peer.unanswered
@@ -136,11 +130,11 @@ mod tests {
     #[test]
     fn late_response_does_not_complete_a_later_request() {
         let mut expected = ExpectedResponses::default();
-        expected.record_request(MEMBER, RECEIPT);
-        expected.record_request(MEMBER, RECEIPT).push(2);
-        assert_eq!(expected.record_response(MEMBER, RECEIPT), None);
-        assert_eq!(expected.record_response(MEMBER, RECEIPT), Some([2].into()));
-        assert_eq!(expected.record_response(MEMBER, RECEIPT), None);
+        expected.record_request(MEMBER, 1);
+        expected.record_request(MEMBER, 1).push(2);
+        assert_eq!(expected.record_response(MEMBER, 1), None);
+        assert_eq!(expected.record_response(MEMBER, 1), Some([2].into()));
+        assert_eq!(expected.record_response(MEMBER, 1), None);
     }
 
     #[test]

@@ -223,7 +223,12 @@ impl Protocol for Rsvp {
                 return Flow::Stop;
             }
             (Dir::Up, Event::Ack(AckEvent::MissedOrdered(of, n))) => self.record_loss(*of, *n, cx),
-            (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed(by))) => self.handle_receipt(*by, cx),
+            (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed { id, by })) => {
+                self.handle_receipt(*id, *by, cx)
+            }
+            (Dir::Up, Event::Ack(AckEvent::Receipts { sender, consumed })) => {
+                self.flush_receipts(*sender, consumed, cx)
+            }
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => {
                 self.handle_covered(*id, *by, cx)
             }

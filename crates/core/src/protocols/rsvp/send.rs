@@ -13,8 +13,8 @@ use crate::wire::envelope::{AckRequest, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
-    AppEvent, Cx, Flow, Message, OpId, Query, SendRefusal, SendToken, SyncLevel, Time, TimerKey,
-    Uuid,
+    AckEvent, AppEvent, Cx, Dir, Flow, Message, OpId, Query, SendRefusal, SendToken, SyncLevel,
+    Time, TimerKey, Uuid,
 };
 use alloc::vec::Vec;
 use core::mem;
@@ -165,7 +165,14 @@ impl Rsvp {
 
     /// Records the responses in JGroups' formats that `copy` will cause.
     #[cold]
-    fn expect_responses(&mut self, copy: &QueuedCopy, short_id: ShortId, cx: &Cx<'_>) {
+    fn expect_responses(&mut self, copy: &QueuedCopy, short_id: ShortId, cx: &mut Cx<'_>) {
+        if short_id == RECEIPT {
+            // Reliable multicast counts these responses, and sees the multicast requests itself.
+            if let Some(to) = copy.dest {
+                cx.raise(Dir::Down, AckEvent::ReceiptRequested { id: copy.id, to });
+            }
+            return;
+        }
         if let Some(multicast) = self.syncs.get(&copy.id).and_then(|sync| sync.multicast) {
             self.jgroups.record_multicast(multicast, short_id, cx);
         }
@@ -174,11 +181,7 @@ impl Rsvp {
         let receivers =
             if copy.dest.is_some() { copy.dest.as_slice() } else { cx.group().members() };
         for &member in receivers {
-            let responds = match short_id {
-                RECEIPT => !capabilities::flushes(member),
-                _ => !uses_envelope(member, cx),
-            };
-            if responds {
+            if !uses_envelope(member, cx) {
                 let sends = self.jgroups.record_request(member, short_id);
                 sends.retain(|id| self.syncs.contains_key(id));
                 sends.push(copy.id);

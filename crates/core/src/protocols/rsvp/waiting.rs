@@ -143,14 +143,12 @@ impl Rsvp {
         }
     }
 
-    /// Handles the response of `by` to a receipt request.
+    /// Handles the response of `by` to the receipt request `id`.
     #[cold]
-    pub(super) fn handle_receipt(&mut self, by: Uuid, cx: &mut Cx<'_>) {
-        for id in self.jgroups.record_response(by, RECEIPT).unwrap_or_default() {
-            let Some(sync) = self.syncs.get_mut(&id) else { continue };
-            sync.addressees.settle(Status::Inferred, |m| m == by);
-            self.finish_if_complete(id, cx);
-        }
+    pub(super) fn handle_receipt(&mut self, id: u64, by: Uuid, cx: &mut Cx<'_>) {
+        let Some(sync) = self.syncs.get_mut(&id) else { return };
+        sync.addressees.settle(Status::Inferred, |m| m == by);
+        self.finish_if_complete(id, cx);
     }
 
     /// Handles [`AckEvent::SyncCovered`]. It replaces the acknowledgement of JGroups members, which

@@ -111,12 +111,14 @@ impl Stable {
     /// joined recently has received too little to report by volume, and its periodic report may
     /// never precede the next view.
     ///
-    /// A member whose send window is full asks all of them, because it cannot see the round.
+    /// A member whose send window is full asks all of them, because it cannot see the round. So does
+    /// the oldest rgroups member on behalf of a JGroups coordinator.
     pub(super) fn solicit_votes(&self, cx: &mut Cx<'_>) {
         let Some(view) = &self.view else { return };
+        let is_oldest = view.members.iter().find(|m| is_rgroups(**m)) == Some(&cx.local());
         let is_missing = |rank| match &self.round {
             Some(round) => round.voted() > 0 && !round.has_voted(rank),
-            None => self.window_full,
+            None => self.window_full || is_oldest,
         };
         for (rank, member) in view.members.iter().enumerate() {
             if is_missing(rank) && *member != cx.local() && is_rgroups(*member) {

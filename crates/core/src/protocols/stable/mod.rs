@@ -22,7 +22,7 @@
 //!
 //! Each result is passed down as `StabilityEvent::Stable`, which purges the windows. If some member
 //! cannot reply to flush requests, as JGroups members cannot, `StableEverywhere` also carries the
-//! result up to RSVP, where it substitutes for that reply.
+//! result up to RSVP, which needs it for the multicasts of a JGroups sequencer.
 
 mod ages;
 mod collecting;
@@ -435,6 +435,11 @@ impl Stable {
             self.pause = REPEAT_AFTER;
             cx.arm(REPEAT, cx.now + self.pause);
         }
+        // JGroups members vote only once per `max_bytes`, so the other votes must be there by then.
+        if self.wire_format == WireFormat::JGroups && cx.armed(REPEAT).is_some() {
+            self.pause = WINDOW_FULL_PAUSE;
+            cx.arm(REPEAT, cx.now + self.pause);
+        }
         if collects && self.departures >= MAX_DEPARTURES {
             self.pause = INSTALL_PAUSE;
             cx.arm(REPEAT, cx.now + self.pause);
@@ -557,6 +562,7 @@ impl Protocol for Stable {
                     self.begin_round();
                 }
             }
+            (Dir::Down, Event::Stability(StabilityEvent::ReportNow)) => self.report(cx),
             (Dir::Up, Event::Flow(FlowEvent::SendWindowStatus { full })) => {
                 self.set_window_full(*full, cx)
             }
@@ -598,6 +604,7 @@ impl Protocol for Stable {
                     waiting_for: running.map(missing).unwrap_or_default(),
                     held_back: self.held_back.clone(),
                     bytes: self.bytes,
+                    window_full: self.window_full,
                     oldest: self.ages.oldest(),
                 })
             }

@@ -147,7 +147,7 @@ attributes! {
         external_addr: Option<BindAddr> = None,
         /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
-        /// The JGroups version whose wire format this member uses: 5.3, 5.4, 5.5, or a release from
+        /// The JGroups version whose wire format this member uses: 5.3 to 5.6, or a release from
         /// 5.3.8 on. All members need the same minor version. Default 5.5.6. Not in JGroups.
         wire_version: Version = Version::CURRENT,
         /// The group's multicast address. Default 239.8.8.8, as in JGroups' udp.xml, or ff0e::8:8:8
@@ -207,7 +207,7 @@ attributes! {
         external_addr: Option<BindAddr> = None,
         /// The port to advertise instead of the bound one. Default 0: the bound port.
         external_port: u16 = 0,
-        /// The JGroups version whose wire format this member uses: 5.3, 5.4, 5.5, or a release from
+        /// The JGroups version whose wire format this member uses: 5.3 to 5.6, or a release from
         /// 5.3.8 on. All members need the same minor version. Default 5.5.6. Not in JGroups.
         wire_version: Version = Version::CURRENT,
         /// The timeout for establishing a connection, in milliseconds. Default 300 ms, as in
@@ -238,7 +238,7 @@ attributes! {
         /// Maximum size of a packet that bundles several messages, in bytes (JGroups
         /// `bundler.max_size`). Default 64000.
         max_size: ByteSize = ByteSize(64_000),
-        /// Whether the connections of the transport and of STATE_SOCK use TLS 1.3. Default false.
+        /// Whether the connections of the transport and of STATE_SOCK use TLS. Default false.
         tls_enabled as "tls.enabled": bool = false,
         /// The file with this member's private key and certificate chain: PEM, PKCS#12 or JKS. It
         /// is read again when it changes. Required with `tls.enabled`.
@@ -261,11 +261,11 @@ attributes! {
         /// Whether a connecting peer must present a trusted certificate. With NONE or WANT, any
         /// process can join. Default NONE, as in JGroups.
         tls_client_auth as "tls.client_auth": ClientAuth = ClientAuth::None,
-        /// The comma-separated TLS versions, which must include TLSv1.3. rgroups uses no other
-        /// version. Default none.
+        /// The comma-separated TLS versions. TLSv1.2 and TLSv1.3 are supported, and others are
+        /// ignored. Default none: TLSv1.3 only.
         tls_protocols as "tls.protocols": Option<String> = None,
         /// The comma-separated cipher suites of accepted connections, such as
-        /// TLS_AES_256_GCM_SHA384. Default none: all suites of TLS 1.3 that rgroups supports.
+        /// TLS_AES_256_GCM_SHA384. Default none: all suites that rgroups supports.
         tls_cipher_suites as "tls.cipher_suites": Option<String> = None,
     }
 }
@@ -282,8 +282,17 @@ attributes! {
     }
 }
 
+impl TcpConfig {
+    /// Returns whether `tls.protocols` allows `version`, which is a name such as `TLSv1.2`.
+    #[must_use]
+    pub fn allows_tls_version(&self, version: &str) -> bool {
+        let allowed = self.tls_protocols.as_deref().unwrap_or("TLSv1.3");
+        allowed.split(',').any(|name| name.trim() == version)
+    }
+}
+
 impl AttrValue for Version {
-    const KIND: &'static str = "5.3, 5.4, 5.5, or a JGroups release from 5.3.8 on, such as 5.4.12";
+    const KIND: &'static str = "5.3 to 5.6, or a JGroups release from 5.3.8 on, such as 5.4.12";
 
     fn parse(text: &str) -> Option<Self> {
         let numbers = text.trim().trim_end_matches(".Final").split('.').map(|n| n.parse().ok());

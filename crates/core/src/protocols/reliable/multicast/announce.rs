@@ -31,6 +31,8 @@ pub(super) const REPEAT: TimerKey = TimerKey(6);
 /// Number of announcements after a burst. With three, receivers detect a lost last message even if
 /// one or two announcements are lost too, without waiting for the next STABLE round.
 const ANNOUNCEMENTS: u32 = 3;
+/// The factor by which the send window may exceed its limit in a view with JGroups members.
+const MAX_GROWTH: u64 = 16;
 
 /// The send window and its announcement state.
 #[derive(Debug)]
@@ -44,7 +46,12 @@ pub(super) struct SendState {
     announcing: Announcing,
     /// The last sequence number that members are asked to confirm. GMS messages do not advance it,
     /// because GMS collects its own acknowledgements for views.
-    to_confirm: i64,
+    pub(super) to_confirm: i64,
+    /// The bytes in the window that have arrived at all JGroups members. They do not count towards
+    /// its limit, because those members report to STABLE only after further multicasts.
+    exempt_bytes: u64,
+    /// The last seqno and the size in bytes of the full window, while its receipts are awaited.
+    pending_exemption: Option<(i64, u64)>,
     /// Whether the layers above have been notified that unstable messages fill the window.
     full: bool,
 }
@@ -70,12 +77,27 @@ impl Default for SendState {
             pause: Duration::ZERO,
             announcing: Announcing::Idle,
             to_confirm: 0,
+            exempt_bytes: 0,
+            pending_exemption: None,
             full: false,
         }
     }
 }
 
 impl SendState {
+    /// Records that the oldest `bytes` of the window were purged.
+    pub(super) fn record_purge(&mut self, bytes: u64) {
+        self.exempt_bytes = self.exempt_bytes.saturating_sub(bytes);
+        if let Some((_, pending)) = &mut self.pending_exemption {
+            *pending = pending.saturating_sub(bytes);
+        }
+    }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        self.window.check_invariants(check);
+        check.require(self.exempt_bytes <= self.window.bytes(), "exempt bytes are in the window");
+    }
+
     /// Records that `member` has confirmed delivery up to `last`.
     pub(super) fn confirmed(&mut self, member: Uuid, last: i64) {
         if let Announcing::Confirming(confirmed) = &mut self.announcing
@@ -107,6 +129,10 @@ impl SendState {
     }
 }
 
+fn has_jgroups_member(group: &Group) -> bool {
+    !group.members().iter().all(|m| capabilities::is_rgroups(*m))
+}
+
 impl ReliableMulticast {
     /// Returns how many more bytes may be multicast before the send window is full, or `None` with
     /// NAKACK4.
@@ -128,11 +154,31 @@ impl ReliableMulticast {
     /// sender long before that report is sent.
     fn send_window_cost(&self, group: &Group) -> u64 {
         let window = &self.send_state.window;
-        let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {
-            true => window.messages() * MIN_MESSAGE_COST,
-            false => 0,
-        };
-        window.bytes().max(least)
+        if has_jgroups_member(group) {
+            window.bytes().saturating_sub(self.send_state.exempt_bytes)
+        } else {
+            window.bytes().max(window.messages() * MIN_MESSAGE_COST)
+        }
+    }
+
+    /// Requests [receipts](super::receipts) for a full window, and exempts its content from `limit` once
+    /// they have arrived (decision 105).
+    #[cold]
+    fn exempt_received_bytes(&mut self, limit: u64, cx: &mut Cx<'_>) {
+        if !has_jgroups_member(cx.group()) || !capabilities::is_rgroups(cx.local()) {
+            return;
+        }
+        let state = &mut self.send_state;
+        let ceiling = limit.saturating_mul(MAX_GROWTH - 1);
+        let has_arrived = |(last, _): &mut (i64, u64)| self.receipts.has_arrived_everywhere(*last);
+        if let Some((_, bytes)) = state.pending_exemption.take_if(has_arrived) {
+            state.exempt_bytes = bytes.min(ceiling);
+        }
+        if state.exempt_bytes < state.window.bytes().min(ceiling) {
+            let content = (state.window.received(), state.window.bytes());
+            let (last, _) = *state.pending_exemption.get_or_insert(content);
+            self.receipts.request(last, cx);
+        }
     }
 
     /// Notifies the layers above when the send window becomes full or has capacity again. Only
@@ -143,17 +189,20 @@ impl ReliableMulticast {
             Purging::ByStability { own_limit } if own_limit > 0 => own_limit,
             Purging::ByStability { .. } | Purging::ByAcknowledgement(_) => return,
         };
-        let cost = self.send_window_cost(cx.group());
+        let threshold = if self.send_state.full { limit - limit / 4 } else { limit };
+        let mut cost = self.send_window_cost(cx.group());
         let is_repeating = self.partly_sent.has_due(limit);
+        if cost >= threshold || is_repeating {
+            self.exempt_received_bytes(limit, cx);
+            cost = self.send_window_cost(cx.group());
+        }
         if is_repeating && self.can_repeat(limit, cx) {
             // Fragments sent from here would overtake the multicast that is being numbered.
             cx.arm(REPEAT, cx.now);
         }
         // A last fragment must not be admitted while the next view may require a repetition.
         let awaits_view = self.repair.are_multicasts_held() && !self.partly_sent.is_empty();
-        let full = is_repeating
-            || awaits_view
-            || cost >= if self.send_state.full { limit - limit / 4 } else { limit };
+        let full = is_repeating || awaits_view || cost >= threshold;
         if full != self.send_state.full {
             self.send_state.full = full;
             cx.trace(|| Trace::SendWindowStatus { full });

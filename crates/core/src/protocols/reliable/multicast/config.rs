@@ -41,7 +41,8 @@ crate::attributes! {
         /// Maximum bytes of this member's multicasts that are not yet stable. At the limit, new
         /// multicasts wait until the total falls to three quarters of it. Default 0, which the
         /// stack builder replaces with three times STABLE.max_bytes plus twice MFC.max_credits, or
-        /// with no limit if STABLE does not report by volume. Not in JGroups.
+        /// with no limit if STABLE does not report by volume. In a view with JGroups members, up to
+        /// 15 times as many bytes that they have received do not count. Not in JGroups.
         own_limit: ByteSize = ByteSize(0),
         /// Maximum number of multicasts per sender that are queued until the join is complete.
         /// Default 50.

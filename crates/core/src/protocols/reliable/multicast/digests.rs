@@ -12,7 +12,7 @@
 use super::super::syncs::SyncArrivalTracker;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
-use crate::wire::SeqnoPair;
+use crate::wire::{self, Extension, SeqnoPair};
 use crate::{
     AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, PeerChange,
     StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
@@ -83,6 +83,20 @@ impl ReliableMulticast {
             Event::Stability(StabilityEvent::Stable(_)) => {}
             Event::Ack(AckEvent::Unacknowledged(_)) => self.restart_announcements(cx),
             Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
+            Event::Ack(AckEvent::ReceiptArrived(by)) => self.receive_receipt(*by, cx),
+            Event::Ack(AckEvent::ReceiptRequested { id, to }) => {
+                self.receipts.record_unicast(*to, *id)
+            }
+            &Event::Ack(AckEvent::CollectReceipts { sender, last }) => {
+                if sender == cx.local() {
+                    self.collect_receipts(sender, last, cx);
+                } else {
+                    cx.send_down(wire::Message::of_extension(
+                        sender,
+                        Extension::CollectReceipts { last },
+                    ));
+                }
+            }
             other => self.handle_ack_event(other, cx),
         }
     }
@@ -153,6 +167,7 @@ impl ReliableMulticast {
         if let Some(acks) = &mut self.acks {
             acks.backlog.refuse_stale_ordered(v, cx);
         }
+        self.receipts.install(v, cx);
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
@@ -205,6 +220,7 @@ impl ReliableMulticast {
     fn purge(&mut self, d: &Digest, cx: &mut Cx<'_>) {
         let local = cx.local();
         self.repair_stable();
+        let retained = self.send_state.window.bytes();
         for (m, pair) in d.iter() {
             let window = match self.senders.get_mut(&m) {
                 _ if m == local => &mut self.send_state.window,
@@ -240,6 +256,7 @@ impl ReliableMulticast {
             let (anywhere, local) = (pair.received, window.received());
             self.stable_received.insert(m, StableReceived { anywhere, local, progressed_at });
         }
+        self.send_state.record_purge(retained.saturating_sub(self.send_state.window.bytes()));
         self.report_send_window_state(cx);
     }
 

@@ -5,8 +5,9 @@ use crate::Checker;
 use crate::protocols::reliable::retransmit::TICK;
 
 pub(super) fn check(layer: &ReliableMulticast, check: &mut Checker<'_>) {
-    layer.send_state.window.check_invariants(check);
+    layer.send_state.check_invariants(check);
     layer.schedule.check_invariants(check);
+    layer.receipts.check_invariants(check);
     layer.repair.check_invariants(check);
     if let Some(acks) = &layer.acks {
         acks.check_invariants(check);

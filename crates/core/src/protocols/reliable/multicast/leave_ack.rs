@@ -3,7 +3,8 @@
 //! Before it leaves, a member asks the others to confirm that they have delivered its last
 //! multicast. With total order, the [sequencer] multicasts messages on this member's behalf, so the
 //! others are also asked to confirm the sequencer's multicasts. The request is repeated until it
-//! gets a response. JGroups members do not support it.
+//! gets a response. JGroups members confirm this member's own multicasts with
+//! [receipts](super::receipts).
 //!
 //! [sequencer]: crate::protocols::sequencer
 
@@ -37,7 +38,17 @@ impl ReliableMulticast {
         leave_ack.0.retain(|sender, _| *sender == cx.local() || cx.is_member(*sender));
         for (sender, Unconfirmed { last, awaited }) in &mut leave_ack.0 {
             awaited.retain(|m| cx.is_member(*m));
-            awaited.iter().for_each(|m| request_confirmation(*m, *sender, *last, cx));
+            let to_confirm = self.send_state.to_confirm.min(*last);
+            awaited.retain(|m| {
+                capabilities::is_rgroups(*m) || !self.receipts.has_arrived(*m, to_confirm)
+            });
+            for &member in awaited.iter() {
+                if capabilities::is_rgroups(member) {
+                    request_confirmation(member, *sender, *last, cx);
+                } else {
+                    self.receipts.request(to_confirm, cx);
+                }
+            }
         }
         self.leave_ack = Some(leave_ack);
     }
@@ -46,7 +57,8 @@ impl ReliableMulticast {
     fn unconfirmed_streams(&self, cx: &Cx<'_>) -> LeaveAck {
         let local = cx.local();
         let up_to = |last, sender: Uuid| {
-            let asked = |m: &Uuid| ![local, sender].contains(m) && capabilities::is_rgroups(*m);
+            let can_confirm = |m: Uuid| sender == local || capabilities::is_rgroups(m);
+            let asked = |m: &Uuid| ![local, sender].contains(m) && can_confirm(*m);
             Unconfirmed {
                 last,
                 awaited: cx.group().members().iter().copied().filter(asked).collect(),

@@ -21,6 +21,7 @@ mod digests;
 mod early_multicasts;
 mod invariants;
 mod leave_ack;
+mod receipts;
 mod receive;
 pub(super) mod repair;
 mod responder;
@@ -38,6 +39,7 @@ use super::retransmit::{EARLY, RequestSchedule, RetransmitBudget, TICK};
 use super::syncs::{SentSyncMessages, SyncArrivalTracker};
 use super::window::Window;
 use crate::stack::query::{StreamPosition, WindowKind};
+use crate::types::message::has_receipt_request_header;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
@@ -51,6 +53,7 @@ use announce::{ANNOUNCE, REPEAT, SendState};
 use config::Purging;
 use early_multicasts::{EarlyMulticasts, NonMembers};
 use leave_ack::LeaveAck;
+use receipts::{RECEIPTS, Receipts};
 use repair::{REPAIR, Repair};
 use responder::RecentRetransmissions;
 
@@ -84,6 +87,8 @@ pub struct ReliableMulticast {
     repair: Repair,
     /// The delivery confirmations that this member awaits before it leaves.
     leave_ack: Option<LeaveAck>,
+    /// The progress of JGroups members, and of members without RSVP.
+    receipts: Receipts,
     /// Holds copies of small payloads, so that they do not keep packet buffers alive.
     arena: PayloadArena,
     /// The timers for retransmission requests.
@@ -155,6 +160,7 @@ impl ReliableMulticast {
             budget: RetransmitBudget::default(),
             repair: Repair::default(),
             leave_ack: None,
+            receipts: Receipts::default(),
             arena: PayloadArena::default(),
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
@@ -170,6 +176,7 @@ impl ReliableMulticast {
         cx.disarm(REPORT);
         cx.disarm(REPAIR);
         cx.disarm(REPEAT);
+        cx.disarm(RECEIPTS);
         *self = Self::with(self.settings);
     }
 
@@ -192,6 +199,10 @@ impl ReliableMulticast {
             m.headers.put(id, Header::NakAck(NakAckHeader::Msg(n)));
         });
         self.syncs.note(&msg.wire, seqno);
+        if msg.has(Flags::NO_TOTAL_ORDER) && has_receipt_request_header(msg) {
+            let send = msg.headers.ack_request().map(|request| request.id);
+            self.receipts.record_multicast(seqno, send, cx);
+        }
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
             // There will be no loopback, so the message counts as delivered now.
             self.send_state.window.mark_delivered(seqno);
@@ -345,6 +356,7 @@ impl Protocol for ReliableMulticast {
             }
             REPORT => self.report(cx),
             REPEAT => self.repeat_fragments(cx),
+            RECEIPTS => self.send_receipt_request(cx),
             REPAIR => self.advance_repair(cx),
             _ => self.announce(cx),
         }

@@ -172,6 +172,13 @@ impl ReliableMulticast {
             Extension::DeliveryConfirmed { sender, last } => {
                 self.delivery_confirmed(src, sender, last, cx)
             }
+            Extension::CollectReceipts { last } if cx.is_member(src) => {
+                self.collect_receipts(src, last, cx)
+            }
+            Extension::Receipts(ref consumed) => cx.raise(
+                crate::Dir::Up,
+                crate::AckEvent::Receipts { sender: src, consumed: consumed.clone() },
+            ),
             Extension::MulticastsPurged { last } if self.acks.is_some() => {
                 self.skip_to(src, last, cx)
             }
