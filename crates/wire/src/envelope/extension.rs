@@ -202,6 +202,8 @@ pub enum Extension {
     },
     /// The seqno up to which each member without flush has consumed the sender's multicasts.
     Receipts(Vec<(Uuid, i64)>),
+    /// The sender is removing this member, which may not merge back for a while.
+    Quarantined(Uuid),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

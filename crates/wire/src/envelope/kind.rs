@@ -86,6 +86,7 @@ impl Extension {
             Self::PaddedProbeAck => control("PaddedProbeAck", ProtId::VERIFY_SUSPECT2),
             Self::CollectReceipts { .. } => control("CollectReceipts", ProtId::NAKACK2),
             Self::Receipts(_) => control("Receipts", ProtId::NAKACK2),
+            Self::Quarantined(_) => control("Quarantined", ProtId::VERIFY_SUSPECT2),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

@@ -87,6 +87,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::PaddedProbeAck, "2c"),
         (Extension::CollectReceipts { last: 9 }, "2d 12"),
         (Extension::Receipts(vec![(MEMBER, 9)]), "2e 01 M 12"),
+        (Extension::Quarantined(MEMBER), "2f M"),
     ]
 }
 

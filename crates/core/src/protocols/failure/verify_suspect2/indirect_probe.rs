@@ -72,6 +72,7 @@ impl VerifySuspect2 {
                 self.helper.requesters_by_suspect.entry(suspect).or_default().insert(src, cx.now);
                 probe(self.config.id, suspect, cx);
             }
+            Extension::Quarantined(member) => self.on_quarantined(member, src, cx),
             Extension::RemoveMember(member) => self.on_removal_request(member, src, cx),
             Extension::SuspectAlive(suspect) => {
                 self.extend_timeout(suspect, src, cx);

@@ -269,12 +269,17 @@ impl VerifySuspect2 {
             .retain(|m, c| view.contains(*m) && (c.removed.is_some() || view.reunited.is_empty()));
     }
 
+    /// Handles the notice of `by` that it has put `member` in quarantine.
+    pub(super) fn on_quarantined(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+        if remover_of(member, cx) != Some(by) {
+            return cx.drop_from_peer(DropReason::Stale, Some(by));
+        }
+        self.adopt_quarantine(member, cx);
+    }
+
     /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
     /// is known to be alive.
     pub(super) fn on_removal_request(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
-        if by != cx.local() && remover_of(member, cx) == Some(by) {
-            return self.adopt_quarantine(member, cx);
-        }
         // The requester cannot reach the coordinator itself.
         let coordinator = cx.group().coordinator().filter(|c| *c != cx.local() && is_rgroups(*c));
         if let Some(coordinator) = coordinator.filter(|c| member == by && *c != member) {

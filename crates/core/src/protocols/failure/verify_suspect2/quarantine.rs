@@ -116,6 +116,6 @@ fn announce(member: Uuid, cx: &mut Cx<'_>) {
     let is_recipient = |m: &Uuid| *m != member && *m != cx.local() && probes_indirectly(*m);
     let recipients: Vec<Uuid> = cx.group().members().iter().copied().filter(is_recipient).collect();
     for to in recipients {
-        cx.send_down(Message::of_extension(to, Extension::RemoveMember(member)));
+        cx.send_down(Message::of_extension(to, Extension::Quarantined(member)));
     }
 }
