@@ -88,7 +88,8 @@ fn text(value: &ObjectValue) -> Result<String, String> {
         }
         ObjectValue::Str(v) => v.clone(),
         other => {
-            return Err(format!("cannot run the program: unsupported argument type: {other:?}"));
+            let argument = crate::values::json(other);
+            return Err(format!("cannot run the program: unsupported argument: {argument}"));
         }
     })
 }

@@ -129,9 +129,12 @@ fn member_leaves_if_it_can_neither_decode_nor_skip() {
     const WRONG: &[Decoder] = &[Decoder::named(ORDER, |r| r.i32("number").map(drop))];
     for (decoders, kind) in [(WRONG, "object"), (&[], "ambiguous")] {
         let world = TestGroup::new("tcp");
-        let xml = world.plan("");
+        // Only a leave removes the member in time.
+        let mut xml = world.plan("");
+        let detectors = xml.find("<FD_SOCK2").unwrap()..xml.find("<VERIFY").unwrap();
+        xml.replace_range(detectors, "<FD_ALL3 timeout='300s'/>");
+        let java = java(&world, &xml, 1);
         let (_channel, mut events) = rust(&world, &xml, decoders);
-        let java = java(&world, &xml, 2);
         java.send_line(&format!("20000 {kind} plain"));
         let evicted = loop {
             if let Event::Evicted(evicted) = next(&mut events) {

@@ -646,7 +646,7 @@ impl Member {
                 }
             }
             AppEvent::UnreadableClass { from, class } => {
-                self.stop_as_evicted(now, Evicted::unreadable(Address(from), class));
+                self.close_as_evicted(Evicted::unreadable(Address(from), class));
             }
             AppEvent::Network(notice) => report::network(&self.shared, notice),
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
@@ -708,21 +708,22 @@ impl Member {
             return self.reporter.departing(&self.shared, now, departing);
         };
         let by = Address(departing.by);
-        self.stop_as_evicted(now, Evicted { by, reason: reason.clone(), unreadable_class: None });
+        self.close_as_evicted(Evicted { by, reason: reason.clone(), unreadable_class: None });
+        // There is no leave: to the others this member has crashed, so its locks expire instead of
+        // being released.
+        if let Phase::Running | Phase::Leaving { .. } = self.phase {
+            self.phase = Phase::Leaving { deadline: now };
+        }
     }
 
-    /// Stops this member after this turn, without a leave: to the others it has crashed, so its locks
-    /// expire instead of being released.
+    /// Tells the application why the channel closes, and closes it.
     #[cold]
-    fn stop_as_evicted(&mut self, now: Time, evicted: Evicted) {
+    fn close_as_evicted(&mut self, evicted: Evicted) {
         if self.shared.eviction.set(evicted.clone()).is_err() {
             return;
         }
         log!(error, self.shared, code = crate::Diagnose::code(&evicted); "{evicted}");
         self.emit(Event::Evicted(evicted));
-        if let Phase::Running | Phase::Leaving { .. } = self.phase {
-            self.phase = Phase::Leaving { deadline: now };
-        }
         self.shared.commands.close();
     }
 

@@ -34,7 +34,7 @@ fn header_without_a_decoder_is_skipped_as_failed_and_returns_credit() {
             a.send(traced(len)).await.unwrap();
         }
         let outcome = a.send_and_wait(traced(1), AckOptions::default()).await.unwrap();
-        assert_eq!(outcome.acknowledged, [readers[0].0.address()]);
+        assert_eq!(outcome.acknowledged, [a.address(), readers[0].0.address()]);
         assert_eq!(outcome.failed, [readers[1].0.address()]);
         let expected = [Ok(Some("abcd".into())), Err(Class::Magic(1900))];
         for ((channel, reader), expected) in readers.into_iter().zip(expected) {

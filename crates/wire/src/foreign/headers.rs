@@ -10,7 +10,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// The maximum length of a header whose end is inferred, in bytes.
-const MAX_LEN: usize = 16 * 1024;
+const MAX_LEN: usize = 64 * 1024;
 
 /// The maximum number of further unrecognized headers after the first.
 const MAX_GUESSES: u8 = 4;

@@ -181,7 +181,12 @@ impl Discovery {
 
     /// Sends each of `recipients` the names and addresses of `members`, as far as they are known.
     pub(super) fn share(&mut self, recipients: &[Uuid], members: &[Uuid], cx: &mut Cx<'_>) {
-        let describe = |m: &Uuid| PingData { coordinator: false, ..self.describe(*m, cx) };
+        let describe = |m: &Uuid| {
+            let mut record = self.describe(*m, cx);
+            // In a second-hand record, this flag would be a referral.
+            record.coordinator &= *m == cx.local();
+            record
+        };
         let records: Vec<PingData> =
             members.iter().map(describe).filter(|record| record.physical.is_some()).collect();
         for to in recipients {
