@@ -13,6 +13,7 @@ const LIBRARY: &[&str] = &[
     "log",
     "watch",
     "codec",
+    "streamable",
     "net",
     "types",
     "protocol",
