@@ -4,11 +4,14 @@
 use crate::history::MessageId;
 use bytes::{BufMut, Bytes, BytesMut};
 use memchr::memmem::Finder;
-use rgroups_core::wire::{Body, Message, Object, Value};
+use rgroups_core::wire::{Body, Message, Object, ProtId, Value};
 use std::sync::LazyLock;
 
 /// Minimum payload size in bytes: a marker and the message id.
 pub const MIN_LEN: usize = 8;
+
+/// The id of the header that the application adds to some messages, as a Java application can.
+pub(crate) const HEADER_ID: ProtId = ProtId(1900);
 
 /// The marker at the start of every payload.
 const MAGIC: u32 = 0x7267_7031;

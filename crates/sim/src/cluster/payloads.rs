@@ -8,7 +8,7 @@ use crate::payload;
 use crate::payload::{Kind, MIN_LEN};
 use rgroups_core::Uuid;
 use rgroups_core::wire::foreign::ForeignHeader;
-use rgroups_core::wire::{Body, Encode, Header, Message, ProtId};
+use rgroups_core::wire::{Body, Encode, Header, Message};
 use std::collections::BTreeMap;
 
 /// The properties that identify a short message: its sender, whether it is a multicast, its kind
@@ -33,7 +33,7 @@ pub(super) fn add_java_header(id: MessageId, message: &mut Message) {
     if matches!(message.body, Body::Object(_) | Body::Composite(_)) && id.0 % 2 == 1 {
         let bytes = format!("trace {}", id.0).into();
         let header = ForeignHeader { magic: 1900, bytes, is_inferred: false };
-        message.headers.put(ProtId(1900), Header::Foreign(header.into()));
+        message.headers.put(payload::HEADER_ID, Header::Foreign(header.into()));
     }
 }
 

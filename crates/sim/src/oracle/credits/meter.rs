@@ -29,8 +29,8 @@ const WRAPPING_PROTOCOLS: [ProtId; 5] = [
 ];
 
 /// The protocols that only add a header to an application's message.
-const HEADER_ONLY_PROTOCOLS: [ProtId; 4] =
-    [ProtId::FRAG2, ProtId::FRAG3, ProtId::FRAG4, ProtId::RSVP];
+const HEADER_ONLY_PROTOCOLS: [ProtId; 5] =
+    [ProtId::FRAG2, ProtId::FRAG3, ProtId::FRAG4, ProtId::RSVP, crate::payload::HEADER_ID];
 
 /// A message or fragment at one end of an account.
 #[derive(Clone, Copy, Debug)]
