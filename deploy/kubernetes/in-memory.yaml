@@ -73,7 +73,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: RGROUPS_DISCOVERY, value: "dns://rgroups.$(POD_NAMESPACE).svc.cluster.local"}
             - {name: RGROUPS_KEY_FILE, value: /run/secrets/rgroups/cluster.key}
-            - {name: RGROUPS_HTTP, value: "0.0.0.0:7880"}
+            - {name: RGROUPS_HTTP_MONITOR, value: "0.0.0.0:7880"}
+            # The cluster page is on loopback, for `kubectl port-forward`.
+            - {name: RGROUPS_HTTP, value: "7881"}
             - {name: RGROUPS_LOG_FORMAT, value: json}
           ports:
             - {name: transport, containerPort: 7800}

@@ -56,3 +56,12 @@ groups:
         annotations:
           summary: The process {{ $labels.instance }} runs, but its member of cluster {{ $labels.group }} has stopped
           description: Its log gives the reason, such as an eviction. Restart the process.
+
+      - alert: RgroupsCertificateExpiring
+        expr: rgroups_certificate_renewal_overdue == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The TLS certificate of {{ $labels.instance }} in cluster {{ $labels.group }} expires soon or has expired
+          description: After the expiry, no connection can be reopened. Replace the keystore; the member reads it without a restart.

@@ -15,7 +15,10 @@ pub fn config(
     hosts: &[Endpoint],
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
-    let config = stack_config(transport, hosts, stack)?;
+    let mut config = stack_config(transport, hosts, stack)?;
+    if stack.insecure {
+        config = config.insecure();
+    }
     Ok(crate::key::open(stack.key_file.as_deref())?
         .into_iter()
         .fold(config, Config::with_cluster_key))

@@ -22,10 +22,18 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
             false => output::line(&format!("** cluster page: http://{address}/")),
         }
     }
+    if let Some(address) = a.http_monitor {
+        let (listener, address) = web::bind(address).await?;
+        web::spawn_monitor(listener, &a.http.http_host, Arc::clone(&monitor));
+        match json {
+            true => output::object("monitor", json!({"url": format!("http://{address}/")})),
+            false => output::line(&format!("** metrics: http://{address}/metrics")),
+        }
+    }
     let joining = replica(a, builder).join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
-        if a.http.http.is_some() {
+        if a.http.http.is_some() || a.http_monitor.is_some() {
             monitor.get_or_init(|| ch.monitor());
         }
         report(ch, json).await

@@ -110,7 +110,10 @@ impl Sink {
             )),
             Sink::Stdout { .. } => Ok(()),
             Sink::File { part, file, .. } => {
-                *file = Some(File::create(part)?);
+                // The name is predictable, so a link may have been planted there. If it cannot be
+                // removed, the creation fails.
+                let _ = std::fs::remove_file(&*part);
+                *file = Some(File::create_new(part)?);
                 Ok(())
             }
         }

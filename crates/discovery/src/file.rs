@@ -2,11 +2,13 @@
 
 use crate::settings::{bad_setting, join_timeout, store_attributes};
 use crate::store::{Item, Layout, MAX_ITEMS, Store, StoreProvider, list};
+use crate::subdirectory::Subdirectory;
 use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
 use rgroups_core::stack::provider::{DiscoveryProvider, ProviderError};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
 store_attributes! {
@@ -42,15 +44,13 @@ impl ProtocolFactory for FilePingConfig {
 #[derive(Debug)]
 pub(crate) struct Directory(pub(crate) PathBuf);
 
-impl Directory {
-    /// Returns the subdirectory of `cluster`. As in JGroups, a slash in the name nests directories.
-    fn of(&self, cluster: &str) -> Result<PathBuf, ProviderError> {
-        let relative = Path::new(cluster.trim_start_matches('/'));
-        if relative.components().all(|part| matches!(part, Component::Normal(_))) {
-            Ok(self.0.join(relative))
-        } else {
-            Err(format!("cluster name {cluster:?} is not the name of a subdirectory").into())
-        }
+/// Returns the subdirectory of `cluster`. As in JGroups, a slash in the name nests directories.
+fn relative_path(cluster: &str) -> Result<&Path, ProviderError> {
+    let relative = Path::new(cluster.trim_start_matches('/'));
+    if relative.components().all(|part| matches!(part, Component::Normal(_))) {
+        Ok(relative)
+    } else {
+        Err(format!("cluster name {cluster:?} is not the name of a subdirectory").into())
     }
 }
 
@@ -79,7 +79,7 @@ impl Store for Directory {
         cluster: &str,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Item>, ProviderError> {
-        let files = match fs::read_dir(self.of(cluster)?) {
+        let files = match fs::read_dir(self.0.join(relative_path(cluster)?)) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             files => files?,
         };
@@ -105,18 +105,18 @@ impl Store for Directory {
     }
 
     fn write(&mut self, cluster: &str, item: &Item) -> Result<(), ProviderError> {
-        let directory = self.of(cluster)?;
-        fs::create_dir_all(&directory)?;
+        let directory = Subdirectory::open(&self.0, relative_path(cluster)?, true)?;
         // Readers ignore this extension, so they never see a partial file.
-        let temporary = directory.join(format!("{}.tmp", item.key));
-        let written = fs::write(&temporary, list::format(item))
-            .and_then(|()| fs::rename(&temporary, directory.join(&item.key)));
+        let temporary = format!("{:016x}.tmp", RandomState::new().hash_one(&item.key));
+        let written = directory.create_new(&temporary)?.write_all(list::format(item).as_ref());
+        let written = written.and_then(|()| directory.rename(&temporary, &item.key));
         // The failed write is the error to report, whether or not its file can be removed.
-        Ok(written.inspect_err(|_| drop(fs::remove_file(&temporary)))?)
+        Ok(written.inspect_err(|_| drop(directory.remove(&temporary)))?)
     }
 
     fn delete(&mut self, cluster: &str, key: &str) -> Result<(), ProviderError> {
-        match fs::remove_file(self.of(cluster)?.join(key)) {
+        let directory = Subdirectory::open(&self.0, relative_path(cluster)?, false);
+        match directory.and_then(|directory| directory.remove(key)) {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(format!("{key:?}: {e}").into()),
             Ok(()) | Err(_) => Ok(()),
         }

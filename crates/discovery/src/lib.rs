@@ -24,6 +24,7 @@ mod s3;
 mod settings;
 mod sql;
 pub mod store;
+mod subdirectory;
 mod url;
 
 pub use dns::{DnsPingConfig, RecordType, resolve_host};

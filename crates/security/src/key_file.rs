@@ -1,6 +1,7 @@
 //! Key files: one Base64 key per line, the primary key first. Lines that start with `#` are comments.
 
 use crate::{ClusterKey, KeyError, Keyring};
+use rgroups_core::types::secret;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -101,9 +102,11 @@ pub(crate) fn warn_if_public(path: &Path) {
     }
 }
 
-/// Returns whether a key was given where a path is expected. No error may show it.
+/// Returns whether a key, or the content of a file with keys, was given where a path is expected.
+/// No error may show it.
 pub(crate) fn is_key(path: &Path) -> bool {
-    path.to_str().is_some_and(|text| text.trim().parse::<ClusterKey>().is_ok())
+    let text = path.to_string_lossy();
+    text.trim().contains('\n') || secret::mask(&text) != text
 }
 
 fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeyError {

@@ -56,14 +56,15 @@ impl Keyring {
         let keyring = key_file::read(&path)?;
         key_file::warn_if_public(&path);
         let reloaded = path.clone();
-        reload::watch(vec![path], Arc::downgrade(&keyring.0), move |shared| {
+        let reload = move |shared| {
             let keys = key_file::read(&reloaded).map_err(|e| e.to_string())?.keys();
             let replace = |current: &mut Vec<ClusterKey>| {
                 *current = keys.to_vec();
                 Ok(())
             };
             Keyring(shared).edit(replace).map_err(|e| e.to_string())
-        })?;
+        };
+        reload::watch(vec![path], Arc::downgrade(&keyring.0), reload, |_| {})?;
         Ok(keyring)
     }
 

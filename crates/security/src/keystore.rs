@@ -43,6 +43,9 @@ impl Keystore {
         password: &str,
         key_password: Option<&str>,
     ) -> Result<Self, String> {
+        if crate::key_file::is_key(path) && !path.exists() {
+            return Err("no such file; the value looks like a key instead of a path".into());
+        }
         let bytes =
             crate::reload::read(path).map_err(|e| format!("failed to read {path:?}: {e}"))?;
         let entries = if bytes.starts_with(JCEKS_MAGIC) {

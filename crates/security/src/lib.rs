@@ -12,6 +12,8 @@
 
 pub mod datagram;
 mod error;
+#[doc(hidden)]
+pub mod fuzzing;
 #[cfg(feature = "encrypt")]
 pub mod jgroups;
 mod key;
@@ -20,8 +22,10 @@ mod keyring;
 #[cfg(feature = "tls")]
 mod keystore;
 mod reload;
+mod service;
 pub mod stream;
 
 pub use error::{KeyError, Rejected};
 pub use key::{ClusterKey, KeyId};
 pub use keyring::Keyring;
+pub use service::Service;

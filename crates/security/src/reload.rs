@@ -29,11 +29,13 @@ pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
 }
 
 /// Starts a thread that calls `reload` after each change of the files, until `target` is dropped.
+/// It also calls `on_poll` before each poll.
 /// Pipes and other special files can be read only once, so they are not followed.
 pub(crate) fn watch<T: Send + Sync + 'static>(
     paths: Vec<PathBuf>,
     target: Weak<T>,
     mut reload: impl FnMut(Arc<T>) -> Result<(), String> + Send + 'static,
+    mut on_poll: impl FnMut(&T) + Send + 'static,
 ) -> Result<(), KeyError> {
     if !paths.iter().all(|path| path.is_file()) {
         return Ok(());
@@ -48,6 +50,7 @@ pub(crate) fn watch<T: Send + Sync + 'static>(
         loop {
             std::thread::sleep(pause);
             let Some(target) = target.upgrade() else { return };
+            on_poll(&target);
             // Opening a pipe would block this thread for good.
             let special = paths.iter().find(|path| path.exists() && !path.is_file());
             let read = |path: &PathBuf| special.is_none().then(|| read(path).ok()).flatten();

@@ -13,7 +13,7 @@ pub(crate) struct HttpArgs {
     pub(crate) http_host: Vec<String>,
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     let port = text.strip_prefix("localhost:").unwrap_or(text).parse::<u16>();
     port.map(|port| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| text.parse()).map_err(|_| {
         "expected a port or an IP address with a port, such as 7880, 0.0.0.0:7880 or [::]:7880"

@@ -33,7 +33,11 @@ pub struct StackArgs {
     pub(crate) discovery: Option<String>,
     /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
     #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
+    #[arg(hide_env_values = true)]
     pub key_file: Option<PathBuf>,
+    /// Use the network without a cluster key, open to every host (or set RGROUPS_INSECURE=1).
+    #[arg(long, global = true)]
+    pub insecure: bool,
     /// Whether `--transport` or its environment variable is set.
     #[arg(skip)]
     pub(crate) has_explicit_transport: bool,
@@ -47,11 +51,15 @@ impl StackArgs {
         stack
     }
 
-    /// Returns the options that give a child process the same stack file and key file.
+    /// Returns the options that give a child process the same stack file and protection.
     pub fn file_options(&self) -> Vec<&OsStr> {
         let config = self.config.iter().map(|file| ["--config".as_ref(), file.as_ref()]);
         let key_file = self.key_file.iter().map(|file| ["--key-file".as_ref(), file.as_ref()]);
-        config.chain(key_file).flatten().collect()
+        config
+            .chain(key_file)
+            .flatten()
+            .chain(self.insecure.then_some("--insecure".as_ref()))
+            .collect()
     }
 }
 
@@ -70,10 +78,22 @@ pub fn ip(text: &str) -> Result<IpAddr, String> {
     })
 }
 
+/// Prints a usage error, which may quote a misplaced key or database URL, and exits.
+fn exit_without_secrets(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    let masked = rgroups_core::types::secret::mask(&text);
+    if !error.use_stderr() || masked == text {
+        error.exit();
+    }
+    anstream::eprint!("{masked}");
+    std::process::exit(error.exit_code())
+}
+
 impl Cli {
     /// Parses the command line. Exits on a usage error.
     pub(crate) fn from_command_line() -> Self {
-        let matches = Self::command().get_matches();
+        let matches =
+            Self::command().try_get_matches().unwrap_or_else(|e| exit_without_secrets(&e));
         let mut cli = Self::from_arg_matches(&matches)
             .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
         let stack = &mut cli.global.stack;

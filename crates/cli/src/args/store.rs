@@ -47,6 +47,10 @@ pub(crate) struct NodeArgs {
     pub(crate) lease: LeaseArgs,
     #[command(flatten)]
     pub(crate) http: HttpArgs,
+    /// Serve only /healthz, /readyz and /metrics on this address, without the cluster page.
+    #[arg(long, env = "RGROUPS_HTTP_MONITOR", value_parser = super::http::address)]
+    #[arg(value_name = "[IP:]PORT")]
+    pub(crate) http_monitor: Option<std::net::SocketAddr>,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }

@@ -40,7 +40,10 @@ pub(crate) fn bind(
         }
     }
     findings.extend(advertised(settings, t));
-    findings.extend(check_loopback_bind(&choice).or_else(|| check_unused_interfaces(&choice)));
+    // The security check reports a member that is on loopback for lack of a key.
+    if !(config.is_loopback_only() && choice.origin == BindOrigin::Default) {
+        findings.extend(check_loopback_bind(&choice).or_else(|| check_unused_interfaces(&choice)));
+    }
     findings.extend(interface(&choice, t));
     (findings, Some(choice))
 }

@@ -21,6 +21,10 @@ pub(super) fn settings(config: &Config) -> Vec<Finding> {
             ids.join(", ")
         );
         findings.push(Finding::new(Kind::Ok, "crypto", text));
+    } else if config.is_loopback_only() {
+        let text = "there is no cluster key or mutual TLS, so members stay on loopback, where other hosts cannot reach them";
+        let remedy = "create a key with `rgroups keygen` and use --key-file, or pass --insecure";
+        findings.push(Finding::new(Kind::Note, "crypto", text).remedy(remedy));
     } else if !config.has_security() {
         let text =
             "the stack has no encryption or authentication: any host can join and read messages";

@@ -3,6 +3,7 @@
 use super::response::Response;
 use crate::failure::Failure;
 use rgroups_security::Rejected;
+use rgroups_security::Service;
 use rgroups_security::datagram::SealedSocket;
 use rgroups_security::stream::{self, Side, Stream, TlsContext};
 use std::collections::BTreeSet;
@@ -96,7 +97,8 @@ impl Query {
             }
         }
         let keyring = self.tls.as_ref().and_then(TlsContext::keyring);
-        let mut sealed = SealedSocket::new(keyring).map_err(std::io::Error::other)?;
+        let mut sealed =
+            SealedSocket::new(keyring, Service::Diagnostics).map_err(std::io::Error::other)?;
         socket.send_to(&sealed.seal(&self.request), to)?;
         Ok((socket, sealed))
     }
@@ -143,7 +145,8 @@ impl Query {
 
     fn query_one(&self, to: SocketAddr, request: &[u8]) -> Option<Response> {
         let socket = TcpStream::connect_timeout(&to, self.timeout).ok()?;
-        let stream = Stream::new(socket, self.tls.as_ref(), Side::Client, self.timeout);
+        let tls = self.tls.as_ref().map(|tls| tls.for_service(Service::Diagnostics));
+        let stream = Stream::new(socket, tls.as_ref(), Side::Client, self.timeout);
         let mut stream = stream.inspect_err(|e| tracing::warn!("cannot query {to}: {e}")).ok()?;
         stream.socket().set_read_timeout(Some(self.timeout)).ok()?;
         stream.socket().set_write_timeout(Some(self.timeout)).ok()?;

@@ -15,7 +15,7 @@ use axum::http::{StatusCode, header};
 use axum::response::sse::{self, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router, middleware};
+use axum::{Extension, Json, Router, middleware};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use rgroups::{Config, Monitor};
@@ -61,8 +61,7 @@ pub(crate) fn spawn(
     match extra {
         Extra::Monitor(monitor) => {
             paths.extend(MONITOR_PATHS);
-            let handler = get(forward_to_monitor).with_state(monitor);
-            router = MONITOR_PATHS.iter().fold(router, |r, path| r.route(path, handler.clone()));
+            router = router.merge(monitor_routes(monitor));
         }
         Extra::Actions(token, requests) => {
             paths.push("/api/v1/actions");
@@ -72,11 +71,28 @@ pub(crate) fn spawn(
             router = router.route("/api/v1/actions", handler);
         }
     }
+    let index = Json(json!({"schema": 1, "paths": paths}));
+    spawn_router(listener, hosts, router.route("/api/v1", get(index)));
+}
+
+/// Like [`spawn`], but serves only metrics and health.
+pub(crate) fn spawn_monitor(
+    listener: TcpListener,
+    hosts: &[String],
+    monitor: Arc<OnceLock<Monitor>>,
+) {
+    spawn_router(listener, hosts, monitor_routes(monitor));
+}
+
+fn monitor_routes(monitor: Arc<OnceLock<Monitor>>) -> Router {
+    let handler = get(forward_to_monitor).with_state(monitor);
+    MONITOR_PATHS.iter().fold(Router::new(), |router, path| router.route(path, handler.clone()))
+}
+
+fn spawn_router(listener: TcpListener, hosts: &[String], router: Router) {
     let is_loopback = listener.local_addr().is_ok_and(|at| at.ip().is_loopback());
     let policy = Arc::new(HostPolicy { names: hosts.to_vec(), is_loopback });
-    let router = router
-        .route("/api/v1", get(Json(json!({"schema": 1, "paths": paths}))))
-        .layer(middleware::from_fn_with_state(policy, access::check_host));
+    let router = router.layer(middleware::from_fn_with_state(policy, access::check_host));
     tokio::spawn(server::serve(listener, router));
 }
 
@@ -87,11 +103,17 @@ async fn snapshot(State(feed): State<Feed>) -> Response {
     }
 }
 
-async fn events(State(feed): State<Feed>) -> impl IntoResponse {
-    Sse::new(futures_util::stream::unfold(feed.subscribe(), async |mut subscription| {
-        let event = sse::Event::default().event("snapshot").data(subscription.next().await?);
-        Some((Ok::<_, Infallible>(event), subscription))
-    }))
+async fn events(
+    State(feed): State<Feed>,
+    Extension(busy): Extension<server::Busy>,
+) -> impl IntoResponse {
+    Sse::new(futures_util::stream::unfold(
+        (feed.subscribe(), busy),
+        async |(mut subscription, busy)| {
+            let event = sse::Event::default().event("snapshot").data(subscription.next().await?);
+            Some((Ok::<_, Infallible>(event), (subscription, busy)))
+        },
+    ))
 }
 
 async fn forward_to_monitor(

@@ -253,7 +253,7 @@ fn non_jgroups_traffic_is_a_warning() {
 fn unknown_interface_fails_and_lists_the_available_ones() {
     for rule in ["match-interface:no-such-interface", "203.0.113.7"] {
         let rule = format!("-DUDP.bind_addr={rule}");
-        let ended = run(&["--json", "doctor", &rule]);
+        let ended = run(&["--json", "--insecure", "doctor", &rule]);
         let found = texts(&ended, "fail", "bind");
         assert!(found[0].contains("127.0.0.1"), "{found:?}");
         assert_eq!(ended.code, Some(6));
@@ -449,6 +449,7 @@ fn in_namespace(setup: &str, args: &[&str]) -> CommandOutput {
         "sh",
         env!("CARGO_BIN_EXE_rgroups"),
         "--json",
+        "--insecure",
         "doctor",
     ]);
     let out =
@@ -595,7 +596,7 @@ fn loopback_bind_address_is_a_warning() {
 fn probe_finds_a_member_on_an_ipv6_only_host() {
     // The script's first argument is the binary. It ends with the probe and never runs `doctor`.
     let script = format!(
-        "{}; timeout 30 \"$1\" recv demo -n A -DUDP.diag.enabled=true >/dev/null 2>&1 & \
+        "{}; timeout 30 \"$1\" recv demo -n A --insecure -DUDP.diag.enabled=true >/dev/null 2>&1 & \
          for i in $(seq 20); do \"$1\" --json probe | grep physical && break; done; \
          echo '{{}}'; kill $!; exit",
         ipv6_only()

@@ -25,6 +25,7 @@ mod operations;
 mod page;
 mod probe;
 mod request;
+mod secrets;
 mod security;
 mod stack_files;
 mod state;

@@ -55,10 +55,28 @@ fn node_serves_health_metrics_and_snapshots() {
     let mut events = TcpStream::connect(address).unwrap();
     events.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(events, "GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    // Nor do they displace a response in progress.
+    events.peek(&mut [0]).unwrap();
+    let _later: Vec<_> = (0..200).map(|_| TcpStream::connect(address).unwrap()).collect();
+    let long = "a".repeat(100_000);
+    assert_ne!(send("GET", &format!("{url}healthz"), &[("Cookie", &long)], "").0, 200);
     b.signal("TERM");
     assert_eq!(b.wait(TIMEOUT).code, Some(143));
     let mut lines = BufReader::new(events).lines().map(Result::unwrap).take(200);
     assert!(lines.any(|line| line.starts_with("data: {") && line.contains("B left")));
+}
+
+#[test]
+fn monitor_port_serves_no_snapshot() {
+    let mut node = Net::tcp().start("node", "A", &["--voters=1", "--http-monitor=0"]);
+    let (_, line) = node.find(TIMEOUT, |v| v["type"] == "monitor");
+    let url = line["url"].as_str().unwrap();
+    for (path, text) in [("healthz", "live"), ("readyz", "ready"), ("metrics", "rgroups_live")] {
+        await_response(&format!("{url}{path}"), 200, text);
+    }
+    for path in ["", "api/v1", "api/v1/cluster", "api/v1/events"] {
+        assert_eq!(get(&format!("{url}{path}")).0, 404, "{path}");
+    }
 }
 
 #[test]

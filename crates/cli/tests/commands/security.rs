@@ -139,3 +139,20 @@ fn probe_needs_the_cluster_key() {
         assert!(plain.code == Some(4) && plain.stderr.contains("cluster key"), "{plain:?}");
     }
 }
+
+#[test]
+fn other_bind_address_needs_a_key_or_consent() {
+    let key = keygen("consent");
+    for (options, insecure, expected) in [
+        (&[][..], "0", "RG0530"),
+        (&[], "yes", "must be 1"),
+        (&[], "1", "RG0201"),
+        (&["--insecure"], "", "RG0201"),
+        (&["--key-file", &key], "", "RG0201"),
+    ] {
+        // No host has this address, so a member that may use it fails to bind.
+        let args = [&["recv", "demo", "-DUDP.bind_addr=203.0.113.9"], options].concat();
+        let ended = Proc::start_with_env(&args, &[("RGROUPS_INSECURE", insecure)]).wait(TIMEOUT);
+        assert!(ended.stderr.contains(expected), "{options:?} {insecure}: {ended:?}");
+    }
+}

@@ -48,7 +48,7 @@ impl Proc {
     /// Starts the command with additional environment variables.
     pub(crate) fn start_with_env(args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(super::PROGRAM);
-        for name in ["VOTERS", "DATA_DIR", "FOUNDER", "ZONE", "KEY_FILE"] {
+        for name in ["VOTERS", "DATA_DIR", "FOUNDER", "ZONE", "KEY_FILE", "INSECURE"] {
             command.env_remove(format!("RGROUPS_{name}"));
         }
         command.args(args).envs(env.iter().copied());

@@ -9,6 +9,7 @@ mod churn;
 #[path = "../common/mod.rs"]
 mod common;
 mod firewalls;
+mod flood;
 mod group;
 mod hosts;
 mod kubernetes;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         partitions::tests(),
         transfers::tests(),
         firewalls::tests(),
+        flood::tests(),
         hosts::tests(),
         load::tests(),
         kubernetes::tests(),

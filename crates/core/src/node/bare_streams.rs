@@ -3,17 +3,19 @@
 //! These bare connections carry only one byte, which announces a graceful close.
 
 use super::out::Out;
-use super::{Closing, Port, RawEvent, RawOp};
+use super::{Closing, Port, RawEvent, RawOp, eviction_candidate};
 use crate::stack::net::{ConnId, StreamEvent, StreamOp};
 use crate::wire::ProtId;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use bytes::Bytes;
+use core::net::IpAddr;
 
 /// The byte that announces a graceful close.
 const GRACEFUL_CLOSE: u8 = 9;
 
 /// The maximum number of incoming connections. Nothing identifies their peers, so all count as
-/// those of non-members. Further connections are aborted, which keeps the established ones open.
+/// those of non-members. Beyond it, the source address with the most connections loses its newest.
 const MAX_ACCEPTED: usize = 64;
 
 /// The bare connections of one listener.
@@ -31,7 +33,8 @@ pub(super) struct BareStreams {
 enum State {
     Connecting(ConnId),
     Connected(ConnId),
-    Accepted,
+    /// An incoming connection from this address.
+    Accepted(IpAddr),
 }
 
 impl BareStreams {
@@ -78,11 +81,11 @@ impl BareStreams {
     #[inline(never)]
     pub(super) fn receive(&mut self, ev: RawEvent, out: &mut Out) -> Option<StreamEvent> {
         let (conn, graceful, refused) = match ev {
-            RawEvent::Accepted { conn, .. } => {
-                let accepted = self.conns.values().filter(|s| **s == State::Accepted).count();
-                if accepted < MAX_ACCEPTED && self.next_conn.is_some() {
+            RawEvent::Accepted { conn, from, .. } => {
+                if self.next_conn.is_some() {
                     out.counters.made += 1;
-                    self.conns.insert(conn, State::Accepted);
+                    self.conns.insert(conn, State::Accepted(from.ip()));
+                    self.limit_accepted(out);
                 } else {
                     out.counters.unidentified += 1;
                     out.abort(conn);
@@ -115,7 +118,24 @@ impl BareStreams {
                 Some(StreamEvent::Failed { conn: handle, refused })
             }
             State::Connected(handle) => Some(StreamEvent::Closed { conn: handle, graceful }),
-            State::Accepted => None,
+            State::Accepted(_) => None,
+        }
+    }
+
+    fn limit_accepted(&mut self, out: &mut Out) {
+        let mut accepted = Vec::new();
+        for (conn, state) in self.conns.iter().rev() {
+            if let State::Accepted(source) = state {
+                accepted.push((*conn, *source));
+            }
+        }
+        if accepted.len() > MAX_ACCEPTED
+            && let Some(index) = eviction_candidate(accepted.iter().map(|(_, source)| (*source, 1)))
+        {
+            let (conn, _) = accepted[index];
+            self.conns.remove(&conn);
+            out.counters.unidentified += 1;
+            out.abort(conn);
         }
     }
 
@@ -132,7 +152,7 @@ impl BareStreams {
 fn close(conn: ConnId, state: State, out: &mut Out) {
     match state {
         State::Connecting(_) => out.abort(conn),
-        State::Connected(_) | State::Accepted => {
+        State::Connected(_) | State::Accepted(_) => {
             out.write(conn, Bytes::from_static(&[GRACEFUL_CLOSE]));
             out.raw.push_back(RawOp::Close { conn, how: Closing::Orderly });
         }
@@ -180,5 +200,9 @@ mod tests {
             streams.receive(RawEvent::Accepted { conn: conn(n), port, from }, &mut out);
         }
         assert_eq!(out.raw, [RawOp::Close { conn: conn(MAX_ACCEPTED), how: Closing::Abort }]);
+
+        let (port, from) = (Port::Layer(ProtId::FD_SOCK), ([10, 0, 0, 2], 1).into());
+        streams.receive(RawEvent::Accepted { conn: conn(99), port, from }, &mut out);
+        assert!(streams.owns_conn(conn(99)) && streams.open_count() == MAX_ACCEPTED);
     }
 }

@@ -59,6 +59,10 @@ pub(super) struct Links {
     accepted_count: u64,
     /// Whether [`Links::shutdown`] was called.
     closed: bool,
+    /// Whether a handshake may name only an address of the host that the connection comes from. Any
+    /// other connection is identified by its source address, so it cannot replace that of the named
+    /// peer. It is still served, because it may come from a member behind NAT or a proxy.
+    pub(super) verifies_source: bool,
 }
 
 impl Links {
@@ -83,6 +87,7 @@ impl Links {
             next_conn: first,
             accepted_count: 0,
             closed: false,
+            verifies_source: false,
         }
     }
 
@@ -393,7 +398,12 @@ impl Links {
     ) -> bool {
         let Some(pending) = self.unidentified.remove(&conn) else { return false };
         self.disarm(conn);
-        let peer = handshake.peer.socket_addr().map(key);
+        let named = handshake.peer.socket_addr().map(key);
+        let is_from_named_host = |at: SocketAddr| at.ip() == pending.from.ip().to_canonical();
+        let peer = match named {
+            Some(at) if self.verifies_source && !is_from_named_host(at) => Some(key(pending.from)),
+            _ => named,
+        };
         let Some(peer) = peer.filter(|p| {
             *p != self.local_addr && (self.peers.contains_key(p) || self.has_capacity(now))
         }) else {
@@ -405,7 +415,7 @@ impl Links {
             let ip = at.ip().to_canonical();
             ip.is_loopback() || ip == self.local_addr.ip()
         };
-        if is_local(pending.from) && !is_local(peer) {
+        if is_local(pending.from) && !named.is_some_and(is_local) {
             sink(LinkEvent::Proxied);
         }
         let link = Link::accepted(conn, pending.order, pending.decoder, now);

@@ -23,6 +23,7 @@ mod streams;
 
 pub use crate::stack::net::TransportKind;
 pub use link::LinkConfig;
+pub use non_members::eviction_candidate;
 pub use raw::{Bound, Closing, DatagramDest, Port, RawEvent, RawOp};
 pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
 
@@ -225,6 +226,15 @@ impl Node {
             mesh.links.extend_handshake_timeout(timeout);
         }
         self.streams.iter_mut().for_each(|s| s.links.extend_handshake_timeout(timeout));
+    }
+
+    /// Declares that the driver authenticates only the transport; see
+    /// [`Group::has_untrusted_sockets`](crate::Group::has_untrusted_sockets).
+    pub fn trust_only_transport(&mut self) {
+        self.stack.inner.group.has_untrusted_sockets = true;
+        for streams in &mut self.streams {
+            streams.links.verifies_source = true;
+        }
     }
 
     /// Fires the timers that are due. Set `input_left` if received input is still queued. This

@@ -1,23 +1,51 @@
 //! Bounds the descriptors and the memory that non-members use through incoming connections.
 //!
 //! A connection counts against the limits until its handshake names the address of a member of the
-//! view. All listeners share one budget. When it is exceeded, old connections make room for new
-//! ones, so that idle connections cannot lock out a joining member.
+//! view. Each listener has its own budget. When it is exceeded, the source address that uses the
+//! most makes room, so that the connections of one host cannot lock out a member on another.
 
 use super::{Node, RawEvent, TransportIo};
 use crate::stack::net::{ConnId, without_scope};
 use crate::{Duration, Group, Rejection, Time, Uuid, ViewId};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
+use core::cmp::Reverse;
+use core::net::{IpAddr, SocketAddr};
 
-/// The maximum number of connections of non-members, a quarter of the usual descriptor limit.
+/// The maximum number of connections of non-members to the transport, a quarter of the usual
+/// descriptor limit.
 pub(super) const MAX_CONNECTIONS: usize = 256;
 /// The maximum bytes that are buffered for them, in both directions.
 pub(super) const MAX_BYTES: usize = 32 << 20;
 /// The time in which a non-member must complete its first frame, and any other that it has begun.
 pub(super) const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The resources that non-members may use through one listener.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Budget {
+    pub(super) connections: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    const TRANSPORT: Self = Self { connections: MAX_CONNECTIONS, bytes: MAX_BYTES };
+    /// Joiners and observers do not connect to the listener of a layer, and its frames are small.
+    pub(super) const LAYER: Self = Self { connections: 32, bytes: 2 << 20 };
+}
+
+/// Selects the entry to evict from an exhausted budget, given the source address and the cost of each.
+///
+/// Returns the index of the first entry whose source has the highest total cost, or `None` if there
+/// are no entries.
+pub fn eviction_candidate(entries: impl IntoIterator<Item = (IpAddr, usize)>) -> Option<usize> {
+    let mut sources = BTreeMap::new();
+    for (index, (source, cost)) in entries.into_iter().enumerate() {
+        let (total, _) = sources.entry(source).or_insert((0, Reverse(index)));
+        *total += cost;
+    }
+    sources.into_values().max().map(|(_, Reverse(first))| first)
+}
 
 /// The state of a non-member's connection.
 #[derive(Clone, Copy, Debug)]
@@ -100,10 +128,19 @@ impl Node {
     /// Aborts the connections of non-members that exceed the budget. With `check_deadlines`, also
     /// those whose frame is overdue.
     pub(super) fn limit_non_members(&mut self, now: Time, check_deadlines: bool) {
-        let mut usage = self.non_member_usage();
-        if usage.is_empty() {
-            return;
+        for (budget, usage) in self.non_member_usage() {
+            self.enforce_budget(now, budget, usage, check_deadlines);
         }
+    }
+
+    #[cold]
+    fn enforce_budget(
+        &mut self,
+        now: Time,
+        budget: Budget,
+        mut usage: Vec<Usage>,
+        check_deadlines: bool,
+    ) {
         let is_overdue =
             |u: &mut Usage| check_deadlines && u.state.deadline().is_some_and(|at| at <= now);
         for overdue in usage.extract_if(.., is_overdue).collect::<Vec<_>>() {
@@ -113,32 +150,25 @@ impl Node {
                 &format!("it did not complete a frame within {FRAME_TIMEOUT:?}"),
             );
         }
-        if usage.len() > MAX_CONNECTIONS {
+        while usage.len() > budget.connections {
             // Connections that have never sent a frame go first, and then the oldest.
             usage.sort_by_key(|u| (!matches!(u.state.progress, Progress::NoFrame(_)), u.conn));
-            for oldest in usage.drain(..usage.len() - MAX_CONNECTIONS) {
-                self.evict(
-                    now,
-                    &oldest,
-                    &format!("non-members have more than {MAX_CONNECTIONS} connections"),
-                );
-            }
+            let costs = usage.iter().map(|u| (u.state.from.ip(), 1));
+            let Some(index) = eviction_candidate(costs) else { break };
+            let why = format!("non-members have more than {} connections", budget.connections);
+            self.evict(now, &usage.remove(index), &why);
         }
-        let mut total: usize = usage.iter().map(|u| u.bytes).sum();
-        usage.sort_by_key(|u| u.bytes);
-        while total > MAX_BYTES
-            && let Some(largest) = usage.pop()
-        {
-            total -= largest.bytes;
-            self.evict(
-                now,
-                &largest,
-                &format!("non-members have more than {MAX_BYTES} bytes buffered"),
-            );
+        while usage.iter().map(|u| u.bytes).sum::<usize>() > budget.bytes {
+            usage.sort_by_key(|u| Reverse(u.bytes));
+            let costs = usage.iter().map(|u| (u.state.from.ip(), u.bytes));
+            let Some(index) = eviction_candidate(costs) else { break };
+            let why = format!("non-members have more than {} bytes buffered", budget.bytes);
+            self.evict(now, &usage.remove(index), &why);
         }
     }
 
-    fn non_member_usage(&mut self) -> Vec<Usage> {
+    /// Returns the budget of each listener, with the connections that count against it.
+    fn non_member_usage(&mut self) -> Vec<(Budget, Vec<Usage>)> {
         let mesh = match &mut self.io {
             TransportIo::Mesh(mesh) => Some(&mut mesh.links).filter(|l| l.has_non_members()),
             TransportIo::Datagrams(_) => None,
@@ -147,16 +177,19 @@ impl Node {
             return Vec::new();
         }
         let members = self.members.of(self.stack.group());
-        let mut usage =
-            mesh.map_or_else(Vec::new, |l| l.non_member_usage(|at| members.contains(&at)));
+        let mut usage = Vec::new();
+        if let Some(links) = mesh {
+            usage.push((Budget::TRANSPORT, links.non_member_usage(|at| members.contains(&at))));
+        }
         for streams in &mut self.streams {
             let listener = streams.listener;
-            usage.extend(streams.links.non_member_usage(|at| {
+            let connections = streams.links.non_member_usage(|at| {
                 let on_host = SocketAddr::new(at.ip(), 0)..=SocketAddr::new(at.ip(), u16::MAX);
                 members.range(on_host).any(|transport| {
                     listener.is_none_or(|l| l.ports(transport.port()).any(|port| port == at.port()))
                 })
-            }));
+            });
+            usage.push((Budget::LAYER, connections));
         }
         usage
     }

@@ -245,6 +245,9 @@ pub(super) fn tls(c: &TcpConfig, problems: &mut Vec<PlanProblem>) {
     if !c.allows_tls_version("TLSv1.3") && !c.allows_tls_version("TLSv1.2") {
         error("TCP.tls.protocols must include TLSv1.3 or TLSv1.2");
     }
+    if c.tls_allowed_names.is_some() && c.tls_client_auth != ClientAuth::Need {
+        error("TCP.tls.allowed_names requires tls.client_auth=NEED");
+    }
     if c.tls_client_auth != ClientAuth::Need {
         let what = "TCP.tls.client_auth is not NEED: a process without a certificate can join the \
                     group and read its messages";

@@ -47,6 +47,9 @@ pub struct Group {
     pub socket: SocketLimits,
     /// The advertised addresses of the listeners of layers, by protocol id.
     pub listeners: Vec<(crate::wire::ProtId, SocketAddr)>,
+    /// Whether the transport authenticates its peers, but MPING and the listeners of layers do not,
+    /// as with TLS certificates. The input of those sockets may then come from any host.
+    pub has_untrusted_sockets: bool,
     /// The largest payload, including the headers above the reliable layers, that fits in one
     /// packet on the path to every member, in bytes. Written by the transport.
     pub packet_payload: usize,
@@ -87,6 +90,7 @@ impl Group {
             uses_routes: false,
             wire: crate::wire::Context::default(),
             decoders: &[],
+            has_untrusted_sockets: false,
             socket: SocketLimits::default(),
             listeners: Vec::new(),
             packet_payload: usize::MAX,

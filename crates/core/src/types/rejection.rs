@@ -21,15 +21,21 @@ pub enum Rejection {
     /// The message is encrypted with a group key of ASYM_ENCRYPT that has not arrived yet, or
     /// is ambiguous.
     GroupKeyMissing,
-    /// A connection of a non-member exceeded a deadline or the budget of all non-members.
+    /// A connection of a non-member exceeded a deadline or the budget of its listener.
     NonMemberLimit,
     /// A message exceeded a configured size limit.
     SizeLimit,
+    /// Unauthenticated connections have used up their share of the event loop's time, so reading
+    /// one of them was postponed.
+    Throttled,
+    /// An address repeats the sealed datagrams of another host, or keeps sending sealed datagrams
+    /// without responding to challenges.
+    UnconfirmedSource,
 }
 
 impl Rejection {
     /// All reasons.
-    pub const ALL: [Rejection; 10] = [
+    pub const ALL: [Rejection; 12] = [
         Rejection::PlainText,
         Rejection::Encrypted,
         Rejection::WrongKey,
@@ -40,6 +46,8 @@ impl Rejection {
         Rejection::GroupKeyMissing,
         Rejection::NonMemberLimit,
         Rejection::SizeLimit,
+        Rejection::Throttled,
+        Rejection::UnconfirmedSource,
     ];
 
     /// Returns the name of the metric that counts this reason.
@@ -55,6 +63,8 @@ impl Rejection {
             Rejection::GroupKeyMissing => "group_key_missing",
             Rejection::NonMemberLimit => "non_member_limit",
             Rejection::SizeLimit => "size_limit",
+            Rejection::Throttled => "throttled",
+            Rejection::UnconfirmedSource => "unconfirmed_source",
         }
     }
 }

@@ -1,20 +1,36 @@
-//! Attribute values that must not be shown.
+//! Attribute values that must not be shown, and the masking of secrets in quoted input.
 
 use super::attributes::AttrValue;
 use alloc::string::String;
 use core::fmt;
+use secrecy::{ExposeSecret as _, SecretString};
 
-/// A string that is redacted when formatted.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+/// A string that has no `Display`, is redacted by `Debug`, and is zeroed when it is dropped.
+#[derive(Clone, Default)]
+pub struct Secret(SecretString);
 
 impl Secret {
     /// Returns the secret text.
     #[must_use]
     pub fn reveal(&self) -> &str {
-        &self.0
+        self.0.expose_secret()
     }
 }
+
+impl From<&str> for Secret {
+    fn from(text: &str) -> Self {
+        Self(text.into())
+    }
+}
+
+/// Compares two local settings. It is not constant-time, so neither may come from a peer.
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        self.reveal() == other.reveal()
+    }
+}
+
+impl Eq for Secret {}
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,9 +41,50 @@ impl fmt::Debug for Secret {
 impl AttrValue for Secret {
     const KIND: &'static str = "a secret text";
     fn parse(text: &str) -> Option<Self> {
-        Some(Secret(text.into()))
+        Some(text.into())
     }
     fn show(&self) -> String {
         String::from("(secret)")
     }
+}
+
+/// The length of a cluster key in Base64, without its padding.
+const KEY_DIGITS: usize = 43;
+
+/// Replaces cluster keys, and URLs that may have credentials, by as many asterisks.
+///
+/// This is for input that an error must quote, such as a path, where a secret may have been
+/// supplied by mistake.
+#[must_use]
+pub fn mask(text: &str) -> String {
+    let mut masked = String::with_capacity(text.len());
+    for piece in text.split_inclusive(char::is_whitespace) {
+        let word = piece.trim_end();
+        match word.split_once("://") {
+            Some((scheme, rest)) if rest.contains(['@', '=']) => {
+                masked.extend([scheme, "://", &"*".repeat(rest.chars().count())]);
+                masked.push_str(&piece[word.len()..]);
+            }
+            Some(_) | None => masked.push_str(piece),
+        }
+    }
+    mask_keys(&masked)
+}
+
+/// A run of Base64 digits counts as a key if it is long enough, and either is padded or has the
+/// share of capital letters that sets random data apart from paths.
+fn mask_keys(text: &str) -> String {
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '+' && c != '/';
+    let mut masked = String::with_capacity(text.len());
+    for piece in text.split_inclusive(is_separator) {
+        let run = piece.trim_end_matches(is_separator);
+        let capitals = run.bytes().filter(u8::is_ascii_uppercase).count();
+        if run.len() >= KEY_DIGITS && (piece.ends_with('=') || capitals * 8 >= run.len()) {
+            masked.push_str(&"*".repeat(run.len()));
+            masked.push_str(&piece[run.len()..]);
+        } else {
+            masked.push_str(piece);
+        }
+    }
+    masked
 }

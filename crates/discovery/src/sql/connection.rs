@@ -57,24 +57,29 @@ impl Connection {
     #[cfg_attr(not(feature = "sqlite"), allow(unused_variables, reason = "only for SQLite"))]
     pub(super) async fn open(driver: &DriverUrl, create: bool) -> Result<Self, ProviderError> {
         #[cfg(any(feature = "postgres", feature = "mysql"))]
-        macro_rules! connect {
+        macro_rules! options {
             ($options:ty) => {{
-                let mut options = driver.url.parse::<$options>()?.disable_statement_logging();
+                let mut options =
+                    driver.url.reveal().parse::<$options>()?.disable_statement_logging();
                 if let Some(user) = &driver.user {
                     options = options.username(user);
                 }
                 if let Some(password) = &driver.password {
-                    options = options.password(password);
+                    options = options.password(password.reveal());
                 }
-                options.connect().await?
+                options
             }};
         }
         match driver.dialect {
             #[cfg(feature = "postgres")]
-            Dialect::Postgres => Ok(Self::Postgres(connect!(sqlx::postgres::PgConnectOptions))),
+            Dialect::Postgres => {
+                let options = options!(sqlx::postgres::PgConnectOptions);
+                Ok(Self::Postgres(super::postgres::connect(options, &driver.tls).await?))
+            }
             #[cfg(feature = "mysql")]
             Dialect::MySql => {
-                let mut connection = Self::MySql(connect!(sqlx::mysql::MySqlConnectOptions));
+                let options = options!(sqlx::mysql::MySqlConnectOptions);
+                let mut connection = Self::MySql(options.connect().await?);
                 // At the default level, deleting a missing row locks a gap, and members that start
                 // together deadlock.
                 connection.run("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
@@ -82,7 +87,7 @@ impl Connection {
             }
             #[cfg(feature = "sqlite")]
             Dialect::Sqlite => {
-                let options = driver.url.parse::<sqlx::sqlite::SqliteConnectOptions>()?;
+                let options = driver.url.reveal().parse::<sqlx::sqlite::SqliteConnectOptions>()?;
                 let options = options.create_if_missing(create).disable_statement_logging();
                 Ok(Self::Sqlite(options.connect().await?))
             }

@@ -1,7 +1,18 @@
 //! Database URLs in the syntax of JDBC or of the native clients.
 
 use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::secret::Secret;
+use std::collections::BTreeMap;
 use std::fmt;
+
+/// The remedy for a file of authorities that the driver would trust in addition to the system's.
+pub(super) const OWN_AUTHORITY: &str = "the driver would also trust the authorities of the \
+    system; replace those with the environment variable SSL_CERT_FILE instead";
+
+/// The parameters that are shown after a password. Any other may be a part of that password.
+const KNOWN_PARAMETERS: &str = "user host socket options currentSchema ApplicationName \
+    application_name ssl useSSL useSsl requireSSL verifyServerCertificate sslMode sslmode ssl-mode \
+    sslrootcert sslcert sslkey channel_binding";
 
 /// A supported kind of database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,28 +36,30 @@ impl Dialect {
 
 /// The URL of a database. It is formatted without its password.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct DatabaseUrl(String);
+pub struct DatabaseUrl(Secret);
 
 /// The connection settings in the form that the driver accepts.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DriverUrl {
     pub(super) dialect: Dialect,
-    pub(super) url: String,
+    pub(super) url: Secret,
     /// The `user` parameter.
     pub(super) user: Option<String>,
     /// The `password` parameter.
-    pub(super) password: Option<String>,
+    pub(super) password: Option<Secret>,
+    /// The decoded TLS parameters of PostgreSQL, by name.
+    pub(super) tls: BTreeMap<String, String>,
 }
 
 impl DatabaseUrl {
     /// Creates a URL. The validation of the stack reports an invalid one.
     #[must_use]
     pub fn new(text: &str) -> Self {
-        Self(text.trim().to_owned())
+        Self(text.trim().into())
     }
 
     fn split_scheme(&self) -> Result<(&str, &str), String> {
-        let text = self.0.strip_prefix("jdbc:").unwrap_or(&self.0);
+        let text = self.0.reveal().trim_start_matches("jdbc:");
         text.split_once(':').ok_or("expected a URL such as jdbc:postgresql://host/name".into())
     }
 
@@ -55,12 +68,12 @@ impl DatabaseUrl {
     }
 
     /// Translates the parameters of the JDBC drivers, and adds those without an equivalent to
-    /// `ignored`. A TLS parameter without an equivalent is an error.
+    /// `ignored`. A security requirement that cannot be enforced is an error.
     pub(super) fn for_driver(&self, ignored: &mut Vec<String>) -> Result<DriverUrl, String> {
         let (scheme, rest) = self.split_scheme()?;
         let dialect = Dialect::of(scheme).ok_or_else(|| format!("unknown database {scheme:?}"))?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let url = match (dialect, path.strip_prefix("//")) {
+        let mut url = match (dialect, path.strip_prefix("//")) {
             (Dialect::Sqlite, file) if is_private_database(file.unwrap_or(path)) => {
                 return Err("SQLite needs the path of a file that all members share".into());
             }
@@ -76,20 +89,27 @@ impl DatabaseUrl {
             (Dialect::Postgres, None) => format!("{scheme}://localhost/{path}"),
             (Dialect::MySql, None) => return Err(format!("expected {scheme}://host/name")),
         };
-        let mut driver = DriverUrl { dialect, url, user: None, password: None };
+        let (mut user, mut password) = (None, None);
+        let mut follows_password = false;
         let mut parameters = Vec::new();
         // The TLS mode that a flag implies.
         let mut implied = None;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
+            let name = &*percent_encoding::percent_decode_str(name).decode_utf8_lossy();
+            let shown =
+                if follows_password && !is_known(name) { "(after the password)" } else { name };
+            follows_password |= is_password(name);
             let if_true = |mode| value.eq_ignore_ascii_case("true").then_some(mode);
             let translated = match (dialect, name) {
                 (_, "user") => {
-                    driver.user = Some(crate::url::decode(value)?);
+                    user = Some(crate::url::decode(value)?);
                     None
                 }
                 (_, "password") => {
-                    driver.password = Some(crate::url::decode(value)?);
+                    let decoded =
+                        crate::url::decode(value).map_err(|_| "the password is not UTF-8")?;
+                    password = Some(Secret::from(decoded.as_str()));
                     None
                 }
                 (Dialect::Postgres, "ssl") => {
@@ -108,21 +128,27 @@ impl DatabaseUrl {
                 (Dialect::MySql, "sslMode" | "sslmode" | "ssl-mode") => {
                     Some(format!("sslmode={}", mysql_tls_mode(value)))
                 }
-                (Dialect::MySql, "serverSslCert") => Some(format!("sslca={value}")),
+                (Dialect::MySql, "serverSslCert" | "sslca" | "ssl-ca") => {
+                    return Err(format!(
+                        "TLS parameter {name:?} is not supported: {OWN_AUTHORITY}"
+                    ));
+                }
                 (Dialect::Postgres, "currentSchema") => {
                     Some(format!("options[search_path]={value}"))
                 }
                 (Dialect::Postgres, "ApplicationName") => Some(format!("application_name={value}")),
                 (Dialect::Postgres, "sslmode" | "sslrootcert" | "sslcert" | "sslkey")
                 | (Dialect::Postgres, "host" | "options" | "application_name")
-                | (Dialect::MySql, "sslca" | "ssl-ca" | "sslcert" | "sslkey" | "socket") => {
-                    Some(pair.to_owned())
+                | (Dialect::MySql, "sslcert" | "sslkey" | "socket") => {
+                    Some(format!("{name}={value}"))
                 }
-                _ if ["ssl", "store"].iter().any(|word| name.to_lowercase().contains(word)) => {
-                    return Err(format!("TLS parameter {name:?} is not supported"));
+                _ if is_security_requirement(name, value) => {
+                    return Err(format!(
+                        "TLS or authentication parameter {shown:?} is not supported"
+                    ));
                 }
                 _ => {
-                    ignored.push(name.to_owned());
+                    ignored.push(shown.to_owned());
                     None
                 }
             };
@@ -130,10 +156,32 @@ impl DatabaseUrl {
         }
         // An explicit mode takes precedence, because the last parameter applies.
         parameters.splice(..0, implied.map(|mode| format!("sslmode={mode}")));
-        if !parameters.is_empty() {
-            driver.url = format!("{}?{}", driver.url, parameters.join("&"));
+        let mut tls = BTreeMap::new();
+        for (name, value) in parameters.iter().filter_map(|pair| pair.split_once('=')) {
+            if dialect == Dialect::Postgres && name.starts_with("ssl") {
+                tls.insert(name.to_owned(), crate::url::decode(value)?);
+            }
         }
-        Ok(driver)
+        if !parameters.is_empty() {
+            url = format!("{url}?{}", parameters.join("&"));
+        }
+        Ok(DriverUrl { dialect, url: url.as_str().into(), user, password, tls })
+    }
+}
+
+fn is_known(parameter: &str) -> bool {
+    KNOWN_PARAMETERS.split(' ').any(|known| known == parameter)
+}
+
+fn is_password(parameter: &str) -> bool {
+    ["pass", "pwd", "secret", "token"].iter().any(|word| parameter.to_lowercase().contains(word))
+}
+
+/// Returns whether ignoring a parameter could give the password to a server that it excludes.
+pub(super) fn is_security_requirement(name: &str, value: &str) -> bool {
+    match name.to_lowercase().replace('_', "").as_str() {
+        "channelbinding" | "gssencmode" => !matches!(value, "disable" | "allow" | "prefer"),
+        name => ["ssl", "tls", "store", "require"].iter().any(|word| name.contains(word)),
     }
 }
 
@@ -167,7 +215,7 @@ fn mysql_tls_mode(mode: &str) -> &str {
 
 impl fmt::Display for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = without_password_parameters(&self.0);
+        let text = without_password_parameters(self.0.reveal());
         // A password may contain any separator, so it extends to the last `@` that is not part of
         // the `user` parameter.
         let redacted = text.split_once("://").and_then(|(scheme, rest)| {
@@ -183,18 +231,18 @@ impl fmt::Display for DatabaseUrl {
     }
 }
 
-/// Removes the parameters that hold a password.
+/// Removes the parameters that hold a password, and the unknown ones after them.
 fn without_password_parameters(url: &str) -> String {
-    let mut text = url.to_owned();
-    while let Some(name) = text.to_ascii_lowercase().find("password=") {
-        let start = text[..name].rfind(['?', '&', ';']).unwrap_or(name);
-        let separator = if text[start..].starts_with(';') { ';' } else { '&' };
-        match text[name..].find(separator) {
-            Some(length) => text.replace_range((start + 1).min(name)..=name + length, ""),
-            None => text.truncate(start),
+    let mut text = String::new();
+    let mut follows_password = false;
+    for pair in url.split_inclusive(['?', '&', ';']) {
+        let name = pair.split_once('=').map_or("", |(name, _)| name);
+        follows_password |= is_password(name);
+        if !follows_password || is_known(name) {
+            text.push_str(pair);
         }
     }
-    text
+    text.trim_end_matches(['?', '&', ';']).to_owned()
 }
 
 impl fmt::Debug for DatabaseUrl {
@@ -221,7 +269,7 @@ mod tests {
     use super::*;
 
     fn translate(url: &str) -> Result<String, String> {
-        DatabaseUrl::new(url).for_driver(&mut Vec::new()).map(|driver| driver.url)
+        DatabaseUrl::new(url).for_driver(&mut Vec::new()).map(|driver| driver.url.reveal().into())
     }
 
     #[test]
@@ -244,16 +292,31 @@ mod tests {
     #[test]
     fn credentials_are_extracted_and_unknown_parameters_reported() {
         let mut ignored = Vec::new();
-        let url = DatabaseUrl::new("jdbc:mysql://h/db?user=u&password=p%40&tcpKeepAlive=true");
+        let url = DatabaseUrl::new("jdbc:mysql://h/db?user=u&tcpKeepAlive=true&password=p%40&rest");
         let driver = url.for_driver(&mut ignored).unwrap();
-        assert_eq!((driver.user.as_deref(), driver.password.as_deref()), (Some("u"), Some("p@")));
-        assert_eq!(ignored, ["tcpKeepAlive"]);
+        assert_eq!((driver.user.as_deref(), driver.password), (Some("u"), Some("p@".into())));
+        assert_eq!(ignored, ["tcpKeepAlive", "(after the password)"]);
     }
 
     #[test]
     fn host_lists_and_unknown_tls_parameters_are_rejected() {
         assert!(translate("jdbc:postgresql://a,b/db").unwrap_err().contains("list of hosts"));
         assert!(translate("jdbc:postgresql://h/db?sslfactory=x").unwrap_err().contains("TLS"));
+    }
+
+    #[test]
+    fn requirements_that_the_driver_cannot_enforce_are_rejected() {
+        for url in [
+            "postgres://h/db?sslmode=require&channel_binding=require",
+            "postgres://h/db?channel%5Fbinding=require",
+            "jdbc:postgresql://h/db?channelBinding=require",
+            "postgres://h/db?require_auth=scram-sha-256",
+            "postgres://h/db?gssencmode=require",
+            "mysql://h/db?sslmode=verify_ca&sslca=own.pem",
+        ] {
+            assert!(translate(url).unwrap_err().contains("is not supported"), "{url}");
+        }
+        assert!(translate("postgres://h/db?channel_binding=prefer").is_ok());
     }
 
     #[test]
@@ -274,7 +337,8 @@ mod tests {
             ("postgres://u:S3C?R=ET@h/db", "postgres://u@h/db"),
             ("postgres://u:1/a;b?c=d&e@h/db?x=y", "postgres://u@h/db?x=y"),
             ("postgres://u:p@h/db?password=a@b", "postgres://u@h/db"),
-            ("jdbc:mysql://h:1/db?user=u@x&password=a;b&x=y", "jdbc:mysql://h:1/db?user=u@x&x=y"),
+            ("jdbc:mysql://h:1/db?user=u@x&password=a;b&x=y", "jdbc:mysql://h:1/db?user=u@x"),
+            ("mysql://h/db?pwd=a&b&sslmode=required", "mysql://h/db?sslmode=required"),
             ("jdbc:sqlserver://h;user=u;password=p", "jdbc:sqlserver://h;user=u"),
         ] {
             assert_eq!(DatabaseUrl::new(url).show(), shown);

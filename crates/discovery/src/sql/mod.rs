@@ -4,6 +4,8 @@
 mod connection;
 mod database_url;
 mod placeholders;
+#[cfg(feature = "postgres")]
+mod postgres;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod table;
 

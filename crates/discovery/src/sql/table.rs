@@ -42,7 +42,7 @@ impl Table {
         let user = non_blank(&config.connection_username).map(str::to_owned);
         let password = config.connection_password.as_ref().map(Secret::reveal);
         driver.user = user.or(driver.user);
-        driver.password = password.filter(|p| !p.is_empty()).map(str::to_owned).or(driver.password);
+        driver.password = password.filter(|p| !p.is_empty()).map(Secret::from).or(driver.password);
         let mut attempt = async || {
             // A failure or a timeout drops the connection, which rolls its transaction back.
             let mut connection = match idle.take() {

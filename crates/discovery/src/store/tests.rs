@@ -172,3 +172,29 @@ fn cleanup_spares_a_running_member_outside_the_view() {
     assert_eq!(owners_after_lookup(Duration::MAX), [1, 2]);
     assert_eq!(owners_after_lookup(Duration::ZERO), [1]);
 }
+
+#[test]
+#[cfg(unix)]
+fn links_do_not_lead_writes_out_of_the_directory() {
+    use std::os::unix::fs::symlink;
+
+    let (store, outside) = (Scratch::new("links"), Scratch::new("outside"));
+    let victim = outside.0.join("victim.list");
+    fs::create_dir_all(&outside.0).unwrap();
+    fs::write(&victim, "unchanged").unwrap();
+    store.refresh(&member(1), Cleanup::None);
+    let mut directory = Directory(store.0.clone());
+    let item = directory.read("c", &mut Vec::new()).unwrap().remove(0);
+    directory.delete("c", &item.key).unwrap();
+    for suffix in ["", ".tmp"] {
+        symlink(&victim, store.0.join(format!("c/{}{suffix}", item.key))).unwrap();
+    }
+    directory.write("c", &item).unwrap();
+
+    symlink(&outside.0, store.0.join("linked")).unwrap();
+    assert!(directory.write("linked", &item).is_err());
+    assert!(directory.write("linked/nested", &item).is_err());
+    assert!(directory.delete("linked", "victim.list").is_err());
+    assert_eq!(fs::read_dir(&outside.0).unwrap().count(), 1);
+    assert_eq!(fs::read_to_string(&victim).unwrap(), "unchanged");
+}

@@ -23,7 +23,8 @@ async fn main() -> Result<(), Error> {
 pub(crate) async fn run(args: &[String]) -> Result<(), Error> {
     const USAGE: &str = "usage: jgroups_perf mperf|uperf STACK";
     let [benchmark, stack] = args else { return Err(USAGE.into()) };
-    let builder = Channel::builder(Config::load(stack)?).name("rust");
+    // The Java members have no authentication.
+    let builder = Channel::builder(Config::load(stack)?).insecure().name("rust");
     match benchmark.as_str() {
         "mperf" => mperf::run(builder).await,
         "uperf" => uperf::run(builder).await,

@@ -482,6 +482,8 @@ impl ChannelBuilder {
             let plan = self.config.plan_mut();
             super::settings::use_network_of(plan, &StackPlan::udp());
             plan.protocols.retain(|protocol| protocol.listener().is_none());
+        } else {
+            self.config.apply_environment()?;
         }
         self.config.check()?;
         for extension in &self.extensions {
@@ -546,6 +548,9 @@ impl ChannelBuilder {
         if !matches!(protection, Protection::None) {
             node.extend_handshake_timeout(rgroups_security::stream::HANDSHAKE_TIMEOUT);
         }
+        if matches!(protection, Protection::Certificates(_)) {
+            node.trust_only_transport();
+        }
         let shared = Arc::new(Shared {
             discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
             local: Address(local),
@@ -586,6 +591,9 @@ impl ChannelBuilder {
                 "{physical} has no authentication or encryption: any process that can reach it can join \
                  the group, read its messages and change its views; use a cluster key or TLS"
             );
+        }
+        if let Protection::Certificates(tls) = &protection {
+            shared.services.insert(Arc::new(tls.clone()));
         }
         let (join, joined) = oneshot::channel();
         match Diagnostics::start(

@@ -47,13 +47,26 @@ impl ChannelBuilder {
     }
 
     /// Authenticates and encrypts every socket of this member with a key that all members share.
-    /// Default: none, so that any process can join and read.
+    /// Default: the key file that `RGROUPS_KEY_FILE` names. Without a key, a preset
+    /// [stays on loopback](crate::Config::is_loopback_only).
     ///
     /// Pass a [`ClusterKey`](crate::security::ClusterKey), or a [`Keyring`] to rotate keys while the
     /// member runs. Such a group cannot have Java members. A member with another key forms a group of
     /// its own, and both sides log `RG0512`. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/security.md>.
     pub fn cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
         self.config = self.config.with_cluster_key(keyring);
+        self
+    }
+
+    /// Lets a preset use the network without a cluster key or mutual TLS. **Any process that can reach
+    /// the member can then join its group, read its messages and evict members.** Default: off, unless
+    /// `RGROUPS_INSECURE` is `1`.
+    ///
+    /// Otherwise such a member stays on loopback, and remote seeds, a discovery source or another bind
+    /// address fail with [`ConfigError::Unprotected`](crate::ConfigError::Unprotected). A key that is
+    /// configured is used either way.
+    pub fn insecure(mut self) -> Self {
+        self.config = self.config.insecure();
         self
     }
 

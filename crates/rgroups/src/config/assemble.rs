@@ -3,9 +3,10 @@
 use super::ignored_attributes::Handling;
 use super::names::Resolution;
 use super::property::{Properties, Unclosed};
-use super::source::{Attribute, Element, Session, SourceFormat, Span, Text};
+use super::source::{Attribute, Element, Session, SourceFormat, Span, Text, quotable};
 use super::{bind_rule, ignored_attributes, names, nested, property, units};
 use super::{cross, files, initial_hosts, order};
+use crate::types::config_report::Severity;
 use rgroups_core::Endpoint;
 use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, Registry, StackPlan};
 use rgroups_core::protocols::discovery::TcpPingConfig;
@@ -307,13 +308,14 @@ impl<'a> Assembler<'a> {
                 return None;
             }
         };
+        let name = ignored_attributes::renamed(&attribute.name.text);
+        let severity = super::security::severity_of_fallback(name);
         for names in &expanded.missing {
             let message = format!(
                 "property ${{{names}}} is undefined and has no fallback value, so attribute \
                  {written}.{} keeps its default value",
                 attribute.name.text
             );
-            let severity = super::security::severity_of_fallback(&attribute.name.text);
             let finding = self.session.report(severity, "RG0107", Some(raw.at), message);
             finding.help.push(format!(
                 "define it with -D {}=…, or write ${{{names}:default}}",
@@ -321,6 +323,11 @@ impl<'a> Assembler<'a> {
             ));
         }
         if expanded.text.is_empty() && raw.text.contains("${") {
+            let is_optional = raw.text.ends_with(":}");
+            if severity == Severity::Error && expanded.missing.is_empty() && !is_optional {
+                let message = format!("the property in attribute {written}.{name} is empty");
+                self.session.error("RG0107", raw.at, message);
+            }
             return None;
         }
         Some(Value { text: expanded.text, from: expanded.from })
@@ -383,8 +390,10 @@ impl<'a> Assembler<'a> {
         value: &Value,
         expected: &str,
     ) {
-        let message =
-            format!("invalid value {protocol}.{attribute}={:?}: expected {expected}", value.text);
+        let message = format!(
+            "invalid value {protocol}.{attribute}={:?}: expected {expected}",
+            quotable(attribute, &value.text)
+        );
         let finding = self.session.error("RG0102", at.at, message);
         if !value.from.is_empty() {
             finding.help.push(format!("the value came from {}", value.from.join(" and ")));
@@ -430,13 +439,17 @@ impl<'a> Assembler<'a> {
             Handling::Unimplemented(neutral) if differs_from(neutral) => {
                 let message = format!(
                     "{qualified_name}={:?} is not implemented and is ignored: {}",
-                    value.text, i.why
+                    quotable(name, &value.text),
+                    i.why
                 );
                 self.session.warn("RG0114", at, message);
             }
             Handling::Rejected(neutral) if differs_from(neutral) => {
-                let message =
-                    format!("{qualified_name}={:?} is not supported: {}", value.text, i.why);
+                let message = format!(
+                    "{qualified_name}={:?} is not supported: {}",
+                    quotable(name, &value.text),
+                    i.why
+                );
                 let finding = self.session.error("RG0114", at, message);
                 finding.help.push("remove the attribute, unless other members depend on it".into());
             }

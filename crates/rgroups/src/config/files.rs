@@ -3,6 +3,7 @@
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Session, Source, SourceFormat, Span, Text};
 use super::{nested, presets, toml, xml};
+use rgroups_core::types::secret;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -40,7 +41,7 @@ impl<'a> Files<'a> {
                     crate::types::config_report::Severity::Error,
                     "RG0108",
                     None,
-                    format!("cannot read configuration file {name:?}: {why}"),
+                    format!("cannot read configuration file {:?}: {why}", secret::mask(name)),
                 );
                 finding.jgrp = Some("JGRP000003");
                 finding.help.push(format!("available presets: {}", presets::names().join(", ")));

@@ -98,7 +98,10 @@ impl ConfigLoader {
     ///
     /// Returns [`ConfigError::File`] with all problems found.
     pub fn load(&self, name: &str) -> Result<Config, ConfigError> {
-        self.build(|files| files.read_named(name))
+        let config = self.build(|files| files.read_named(name))?;
+        let path = Path::new(name);
+        let is_preset = !path.exists() || path.is_dir();
+        Ok(if is_preset { config } else { config.insecure() })
     }
 
     /// Like [`ConfigLoader::load`], but takes a path.
@@ -117,10 +120,12 @@ impl ConfigLoader {
     }
 
     fn load_text(&self, text: &str, source_format: SourceFormat) -> Result<Config, ConfigError> {
-        self.build(|files| {
+        let config = self.build(|files| {
             let source = files.session.add(files::inline(text, source_format));
             files.source(source)
-        })
+        })?;
+        // A stack file binds as it does in JGroups.
+        Ok(config.insecure())
     }
 
     /// Applies the property definitions and overrides to an existing configuration, and validates

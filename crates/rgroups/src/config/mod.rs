@@ -14,6 +14,7 @@ mod assemble;
 mod bind_rule;
 mod cross;
 mod discovery;
+mod exposure;
 mod files;
 mod ignored_attributes;
 mod initial_hosts;
@@ -43,6 +44,7 @@ use crate::net::udp::UdpPlan;
 use crate::net::{External, NetPlan, TransportPlan, bind};
 use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
+use exposure::Exposure;
 use rgroups_core::Endpoint;
 
 use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan, Tier};
@@ -61,6 +63,9 @@ use std::time::Duration;
 /// The protocol stack of a channel and the attributes of each protocol.
 ///
 /// A `Config` is plain data. It is cheap to clone and can be used for any number of channels.
+///
+/// Unless it comes from a stack file, its members [stay on loopback](Config::is_loopback_only) until
+/// they have a [cluster key](crate::ChannelBuilder::cluster_key).
 #[derive(Clone, Debug)]
 pub struct Config {
     plan: StackPlan,
@@ -70,6 +75,7 @@ pub struct Config {
     base: &'static str,
     report: Arc<ConfigReport>,
     keyring: Option<crate::security::Keyring>,
+    exposure: Exposure,
 }
 
 /// The effective value of one attribute, as returned by [`Config::explain`].
@@ -131,6 +137,7 @@ impl Config {
             base,
             report: Arc::default(),
             keyring: None,
+            exposure: Exposure::Loopback,
         }
     }
 
@@ -495,6 +502,9 @@ impl Config {
         let dns = self.plan.config::<DnsPingConfig>().filter(|_| requested.is_none());
         let version = version
             .or(dns.filter(|c| c.dns_record_type == RecordType::Aaaa).map(|_| IpVersion::V6));
+        if self.is_loopback_only() {
+            return self.choose_loopback(requested.map(BindAddr::as_str), version);
+        }
         let hosts = self.plan.config::<TcpPingConfig>().map_or(&[][..], |c| &c.initial_hosts);
         let has_other_discovery = self.plan.protocols.iter().any(|p| {
             p.get::<PingConfig>().is_some()
@@ -605,6 +615,11 @@ impl Config {
             } else if p.provider().is_some() {
                 targets.push(p.name().into());
             }
+        }
+        if self.is_loopback_only() {
+            targets.push(
+                "on this host only, because there is no cluster key (RGROUPS_KEY_FILE)".into(),
+            );
         }
         if targets.is_empty() { "none".into() } else { targets.join(", ") }
     }

@@ -82,7 +82,9 @@ const NO_TLS: &str =
 /// that default turns security off.
 pub(super) fn severity_of_fallback(attribute: &str) -> Severity {
     match attribute {
-        "tls.enabled" | "tls.client_auth" => Severity::Error,
+        "tls.enabled" | "tls.client_auth" | "tls.allowed_names" | "diag.passcode" => {
+            Severity::Error
+        }
         _ => Severity::Warning,
     }
 }

@@ -1,7 +1,9 @@
 //! Configuration source texts, spans within them, and the collection of diagnostics.
 
 use crate::types::config_report::{Diagnostic, Excerpt, Location, Severity};
-use regex_lite::{Captures, Regex};
+use regex_lite::Regex;
+use rgroups_core::types::secret;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -75,26 +77,47 @@ pub(super) struct Session {
     findings: Vec<Diagnostic>,
 }
 
-/// Masks the value of every attribute in `text` whose name suggests a secret, and anything that looks
-/// like a cluster key, without moving any line or column. The name decides because the attribute may
-/// be misspelled or unknown. In a `definition`, the value is the rest of the text.
-pub(super) fn redacted(text: &str, definition: bool) -> String {
-    const NAME: &str = r#"(?:pas[sw]|pwd|secret|auth_value)[\w.]*"?\s*=\s*"#;
-    // Text that directly follows the closing quote is part of a value with an unescaped quote.
-    const VALUE: &str = r#"(?:"(?:\\.|[^"])*"?|'[^']*'?)[^\s/>,}]*|\S+"#;
-    const CLUSTER_KEY: &str = r"(?m:^)\s*[a-z0-9+/]{43}=";
-    static SECRET: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+/// The pattern of an attribute value. Text that directly follows the closing quote is part of a
+/// value with an unescaped quote.
+const VALUE: &str = r#"(?:"{3}(?s:.*?)"{3}|"(?:\\.|[^"])*"?|'[^']*'?)[^\s/>,}]*|[^\s{]\S*"#;
+/// The pattern of the end of a name that suggests a secret, up to its value.
+const SECRET_NAME: &str =
+    r#"(?i)(?:(?:pas[sw]|pwd|secret|credential|auth_value)[\w.]*|key|token|url)"?\s*=\s*"#;
+
+/// Masks the attribute values in `text`, without moving any line or column.
+///
+/// Any value may be a secret, because its attribute may be misspelled or unknown. Only one that
+/// overlaps the bytes `faulty` remains, unless its name or its content suggests a secret. In a
+/// `definition`, the value is the rest of the text.
+fn masked(text: &str, definition: bool, faulty: Range<usize>) -> String {
+    static PATTERNS: LazyLock<[[Regex; 2]; 2]> = LazyLock::new(|| {
         [VALUE, "(?s:.*)"].map(|value| {
-            let pattern = format!("(?i)({NAME})(?:{value})|{CLUSTER_KEY}");
-            Regex::new(&pattern).expect("the pattern should be valid")
+            [r"=\s*", SECRET_NAME].map(|name| {
+                Regex::new(&format!("{name}({value})")).expect("the pattern should be valid")
+            })
         })
     });
-    let mask = |found: &Captures<'_>| {
-        let name = found.get(1).map_or("", |name| name.as_str());
-        let value = found[0][name.len()..].chars().map(|c| if c == '\n' { c } else { '*' });
-        name.chars().chain(value).collect::<String>()
-    };
-    SECRET[usize::from(definition)].replace_all(text, mask).into_owned()
+    let [any_value, secret_value] = &PATTERNS[usize::from(definition)];
+    let mut is_hidden = vec![false; text.len()];
+    for value in any_value.captures_iter(text).filter_map(|found| found.get(1)) {
+        if value.end() <= faulty.start || faulty.end <= value.start() {
+            is_hidden[value.range()].fill(true);
+        }
+    }
+    for value in secret_value.captures_iter(text).filter_map(|found| found.get(1)) {
+        is_hidden[value.range()].fill(true);
+    }
+    let mut result = String::new();
+    for ((offset, _), c) in text.char_indices().zip(secret::mask(text).chars()) {
+        result.push(if is_hidden[offset] && !matches!(c, '\n' | '"') { '*' } else { c });
+    }
+    result
+}
+
+/// Returns a value for a message, masked if it or the name of its attribute suggests a secret.
+pub(super) fn quotable(attribute: &str, value: &str) -> String {
+    let definition = masked(&format!("{attribute}={value}"), true, 0..usize::MAX);
+    definition.chars().skip(attribute.chars().count() + 1).collect()
 }
 
 impl Session {
@@ -179,7 +202,9 @@ impl Session {
         let source = &self.sources[at.source];
         match source.source_format {
             SourceFormat::Xml | SourceFormat::Toml => format!("{}:{}", source.name, self.line(at)),
-            SourceFormat::Define => format!("{} {}", source.name, redacted(&source.text, true)),
+            SourceFormat::Define => {
+                format!("{} {}", source.name, masked(&source.text, true, 0..usize::MAX))
+            }
         }
     }
 
@@ -212,7 +237,8 @@ impl Session {
         let context =
             source.text[..line_start].rmatch_indices('\n').nth(4).map_or(0, |(i, _)| i + 1);
         let lines = &source.text[context..line_start + line.len()];
-        let lines = redacted(lines, source.source_format == SourceFormat::Define);
+        let faulty = at.start - context..end - context;
+        let lines = masked(lines, source.source_format == SourceFormat::Define, faulty);
         let line = lines.rsplit('\n').next().unwrap_or_default();
         let excerpt = Excerpt { line: line.chars().map(printable).collect(), width };
         let location = Location { file: source.name.clone(), line: self.line(at), column };

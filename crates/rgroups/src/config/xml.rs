@@ -313,9 +313,9 @@ impl<'a> Reader<'a> {
             self.pos += len;
             let at = if len == 0 { name.at } else { self.span(start, self.pos) };
             let message = format!("the value of {} must be quoted", name.text);
-            let quoted = format!("{}=\"{}\"", name.text, &self.text[start..self.pos]);
+            let value = super::source::quotable(&name.text, &self.text[start..self.pos]);
             self.session.error("RG0106", at, message).label =
-                format!("write {}", super::source::redacted(&quoted, false));
+                format!("write {}=\"{value}\"", name.text);
             return None;
         };
         let inside = start + 1;

@@ -5,6 +5,9 @@
 //! on the transport's interface (or on `diag.bind_interfaces`), and serves other networks only if a
 //! passcode is configured. Request size, response size and request rate are bounded. All requests
 //! are read-only, except that `STABLE.gc` sends a periodic report early.
+//!
+//! TLS with certificates does not cover these sockets, so such a member serves only its own host
+//! unless there is a passcode.
 
 mod answer;
 mod request;
@@ -70,7 +73,8 @@ impl Diagnostics {
             Protection::ClusterKey(tls) => Some(tls.clone()),
             Protection::None | Protection::Certificates(_) => None,
         };
-        let mut sockets = Sockets::open(plan, local_ip, tls)?;
+        let has_certificates = matches!(protection, Protection::Certificates(_));
+        let mut sockets = Sockets::open(plan, local_ip, tls, has_certificates)?;
         let waker = sockets.waker()?;
         let stop = Arc::new(AtomicBool::new(false));
         let handler = RequestHandler {

@@ -5,6 +5,7 @@ use if_addrs::{IfAddr, Interface};
 use mio::net::{TcpListener, UdpSocket};
 use mio::{Events, Interest, Poll, Token, Waker};
 use rgroups_core::plan::DiagConfig;
+use rgroups_security::Service;
 use rgroups_security::datagram::SealedSocket;
 use rgroups_security::stream::{Side, Stream, TlsContext};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -53,6 +54,8 @@ enum AllowedClients {
     Any,
     /// Clients on loopback or in the subnets of these interfaces.
     InSubnetsOf(Vec<Interface>),
+    /// Clients on loopback or at the addresses of these interfaces.
+    OnThisHost(Vec<Interface>),
 }
 
 /// The rate limiter: the number of requests still allowed in the current second.
@@ -68,6 +71,7 @@ impl Sockets {
         plan: &DiagConfig,
         local_ip: IpAddr,
         tls: Option<TlsContext>,
+        has_certificates: bool,
     ) -> io::Result<Sockets> {
         let poll = Poll::new()?;
         let interfaces = selected_interfaces(plan, local_ip)?;
@@ -85,11 +89,15 @@ impl Sockets {
             listener,
             allowed_clients: match plan.passcode.is_some() || tls.is_some() {
                 true => AllowedClients::Any,
+                false if has_certificates => AllowedClients::OnThisHost(interfaces),
                 false => AllowedClients::InSubnetsOf(interfaces),
             },
-            sealed: SealedSocket::new(tls.as_ref().and_then(TlsContext::keyring))
-                .map_err(io::Error::other)?,
-            tls,
+            sealed: SealedSocket::new(
+                tls.as_ref().and_then(TlsContext::keyring),
+                Service::Diagnostics,
+            )
+            .map_err(io::Error::other)?,
+            tls: tls.map(|tls| tls.for_service(Service::Diagnostics)),
             text_offset: if plan.passcode.is_some() { AUTHENTICATION_LEN } else { 0 },
             rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
@@ -285,6 +293,9 @@ impl AllowedClients {
     fn allow(&self, from: IpAddr) -> bool {
         match self {
             AllowedClients::Any => true,
+            AllowedClients::OnThisHost(interfaces) => {
+                from.is_loopback() || interfaces.iter().any(|i| i.ip() == from)
+            }
             AllowedClients::InSubnetsOf(interfaces) => {
                 from.is_loopback() || interfaces.iter().any(|i| in_subnet(i, from))
             }
@@ -321,6 +332,20 @@ impl RateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn member_with_certificates_serves_other_hosts_only_with_a_passcode() {
+        let local = IpAddr::from(Ipv4Addr::LOCALHOST);
+        let clients = |passcode| {
+            let plan =
+                DiagConfig { enable_udp: false, enable_tcp: false, passcode, ..Default::default() };
+            Sockets::open(&plan, local, None, true).unwrap().allowed_clients
+        };
+        let other = IpAddr::from([192, 0, 2, 1]);
+        assert!(matches!(clients(None), AllowedClients::OnThisHost(_)));
+        assert!(clients(None).allow(local) && !clients(None).allow(other));
+        assert!(clients(Some("passcode".into())).allow(other));
+    }
 
     #[test]
     fn newline_in_the_passcode_digest_does_not_end_a_tcp_request() {

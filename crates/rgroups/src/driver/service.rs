@@ -44,6 +44,9 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
     fn close(&self) {}
 }
 
+/// The certificates of a member are registered so that its metrics can report their expiry.
+impl Service for rgroups_security::stream::TlsContext {}
+
 type List = Arc<[Arc<dyn Service>]>;
 
 /// The services of one member in the order of registration, at most one of each type. `None` after
@@ -76,7 +79,7 @@ impl Services {
     }
 
     /// Returns the service of type `S`.
-    #[cfg(feature = "store")]
+    #[cfg(any(feature = "store", feature = "metrics"))]
     pub(crate) fn get<S: Service>(&self) -> Option<Arc<S>> {
         self.all().iter().find_map(downcast)
     }

@@ -224,6 +224,7 @@ fn message(
         Cause::Rejected(Rejection::NonMemberLimit) => {
             format!("closed the connection of non-member {from}")
         }
+        Cause::Rejected(Rejection::Throttled) => format!("postponed a connection from {from}"),
         Cause::Rejected(Rejection::SizeLimit) => format!("dropped a message from {from}"),
         Cause::Rejected(_) => format!("rejected traffic from {from}"),
         Cause::Undecodable => format!("dropped undecodable data from {from}"),

@@ -15,6 +15,7 @@ pub(crate) mod tcp;
 pub(crate) mod tcp_conn;
 #[cfg(test)]
 mod tests;
+mod throttle;
 pub(crate) mod udp;
 mod watch;
 
@@ -28,6 +29,7 @@ use rgroups_core::node::{Bound, DatagramDest, RawEvent, RawOp};
 use rgroups_core::stack::net::Listener;
 use rgroups_core::wire::ProtId;
 use rgroups_security::Rejected;
+use rgroups_security::Service;
 use rgroups_security::datagram::{self, Datagram, Output, Sealer, Via};
 use std::collections::VecDeque;
 use std::io;
@@ -315,7 +317,9 @@ impl Net {
         waker: &std::task::Waker,
     ) -> io::Result<()> {
         if let Some(keyring) = protection.keyring() {
-            self.sealer = Some(Box::new(Sealer::new(keyring, now).map_err(io::Error::other)?));
+            self.sealer = Some(Box::new(
+                Sealer::new(keyring, Service::Transport, now).map_err(io::Error::other)?,
+            ));
             self.bound.socket.overhead = datagram::OVERHEAD;
         }
         self.streams.protect(protection.clone(), waker);

@@ -6,17 +6,19 @@
 
 use super::bind::LocalIp;
 use super::faults::Faults;
-use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read};
+use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
+use super::throttle::Throttle;
 use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection};
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
+use rgroups_core::Rejection;
 use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::wire::ProtId;
-use rgroups_security::Rejected;
 use rgroups_security::stream::Side;
+use rgroups_security::{Rejected, Service};
 use socket2::TcpKeepalive;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, VecDeque};
@@ -37,6 +39,8 @@ const QUEUE_LIMIT: usize = 256_000_000;
 const ACCEPTS_PER_TURN: usize = 32;
 /// Pause after an accept error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Interval at which the connections that the [`Throttle`] has postponed are tried again.
+const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
 /// Time that a closing connection waits for the peer's EOF.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a connection blocked by fault injection stays silent before it is reset.
@@ -104,6 +108,10 @@ pub(crate) struct Streams {
     dirty: ConnSet,
     /// The connections that have a deadline. No step of an idle turn visits the others.
     timed: ConnSet,
+    throttle: Throttle,
+    /// The connections that return to `readable` at `postponed_until`.
+    postponed: ConnSet,
+    postponed_until: Option<Instant>,
     /// The buffer for iterating over `readable` or `dirty`.
     scratch: Vec<ConnId>,
     events: VecDeque<RawEvent>,
@@ -162,6 +170,9 @@ impl Streams {
             readable: ConnSet::default(),
             dirty: ConnSet::default(),
             timed: ConnSet::default(),
+            throttle: Throttle::default(),
+            postponed: ConnSet::default(),
+            postponed_until: None,
             scratch: Vec::new(),
             events: VecDeque::new(),
             urgent: false,
@@ -190,7 +201,11 @@ impl Streams {
     /// Returns the encryption of a new connection.
     fn layer(&self, port: Port, side: Side) -> io::Result<Layer> {
         let Some(tls) = self.protection.tls(port) else { return Ok(Layer::PlainUnchecked) };
-        Ok(Layer::Tls(Box::new(tls.session(side).map_err(io::Error::other)?)))
+        let session = match port {
+            Port::Transport => tls.session(side),
+            Port::Layer(owner) => tls.for_service(Service::Layer(owner)).session(side),
+        };
+        Ok(Layer::Tls(Box::new(session.map_err(io::Error::other)?)))
     }
 
     /// Applies any change of the keyring, and closes the connections of peers that it excludes.
@@ -309,7 +324,11 @@ impl Streams {
         if !self.needs_upkeep {
             return None;
         }
-        self.deadlines().map(|(_, at)| at).chain(self.accept_paused_until).min()
+        self.deadlines()
+            .map(|(_, at)| at)
+            .chain(self.accept_paused_until)
+            .chain(self.postponed_until)
+            .min()
     }
 
     fn deadlines(&self) -> impl Iterator<Item = (ConnId, Instant)> {
@@ -405,11 +424,14 @@ impl Streams {
         }
     }
 
-    /// Accepts connections, and ends those whose deadline has passed.
+    /// Accepts connections, resumes postponed ones, and ends those whose deadline has passed.
     #[cold]
     fn upkeep(&mut self, counters: &mut NetCounters) {
         self.accept(counters);
         self.expire();
+        if self.postponed_until.take_if(|at| *at <= Instant::now()).is_some() {
+            self.postponed.0.drain(..).for_each(|id| self.readable.insert(id));
+        }
         self.needs_upkeep =
             self.listeners.iter().any(|l| l.readable) || self.next_deadline().is_some();
     }
@@ -428,8 +450,19 @@ impl Streams {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
                 || conn.peer.is_some_and(|p| faults.blocks_stream(p));
+            let started = conn.unauthenticated.is_some().then(Instant::now);
+            if let Some(now) = started
+                && !self.throttle.allows(now, conn.port, conn.remote.ip())
+            {
+                rejected.extend(self.postpone(now, id));
+                continue;
+            }
             counters.system_calls += 1;
-            match conn.read(&mut self.chunk, &mut self.plaintext, &mut self.copier) {
+            let read = conn.read(&mut self.chunk, &mut self.plaintext, &mut self.copier);
+            if let Some(started) = started {
+                conn.account(&mut self.throttle, started, &read);
+            }
+            match read {
                 Read::Bytes(bytes) => {
                     counters.bytes_received += bytes.len() as u64;
                     if !muted && !bytes.is_empty() {
@@ -464,6 +497,20 @@ impl Streams {
             }
         }
         self.scratch = ids;
+    }
+
+    /// Postpones the next read of a connection. Returns a report the first time.
+    #[cold]
+    fn postpone(&mut self, now: Instant, id: ConnId) -> Option<(SocketAddr, Rejected)> {
+        self.postponed.insert(id);
+        self.postponed_until.get_or_insert(now + THROTTLE_PAUSE);
+        self.needs_upkeep = true;
+        let conn = self.conns.get_mut(&id)?;
+        if std::mem::replace(&mut conn.unauthenticated.as_mut()?.was_postponed, true) {
+            return None;
+        }
+        let detail = "unauthenticated connections have used up their share of the time".into();
+        Some((conn.remote, Rejected { why: Rejection::Throttled, detail }))
     }
 
     fn accept(&mut self, counters: &mut NetCounters) {
@@ -524,10 +571,12 @@ impl Streams {
         let id = ConnId(self.next_accepted);
         self.next_accepted += 1;
         self.by_token.insert(token, id);
-        self.conns.insert(
-            id,
-            Conn::new(Some(stream), token, Phase::Open, port, (from, Side::Server), layer),
-        );
+        let mut conn =
+            Conn::new(Some(stream), token, Phase::Open, port, (from, Side::Server), layer);
+        if !matches!(self.protection, Protection::None) {
+            conn.unauthenticated = Some(Unauthenticated::default());
+        }
+        self.conns.insert(id, conn);
         self.readable.insert(id);
         self.emit(RawEvent::Accepted { conn: id, port, from });
     }

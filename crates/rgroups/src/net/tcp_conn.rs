@@ -2,6 +2,7 @@
 
 use super::copier::Copier;
 use super::mmsg;
+use super::throttle::Throttle;
 use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
 use rgroups_core::node::Port;
@@ -11,7 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::io::{ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Slices per system call.
 const SLICES: usize = 64;
@@ -22,6 +23,10 @@ pub(crate) const READ_CHUNK: usize = 256 * 1024;
 const COPY_BELOW: usize = 4096;
 /// The maximum plaintext of a TLS record, in bytes.
 const MAX_TLS_RECORD: usize = 16 << 10;
+/// The maximum charge for one read of a handshake. A longer one was probably preempted.
+const MAX_HANDSHAKE_COST: Duration = Duration::from_millis(20);
+/// The charge for a byte of plain text, an estimate of the time that the node needs for tiny frames.
+const PLAIN_BYTE_COST: Duration = Duration::from_nanos(250);
 
 /// The lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +63,6 @@ pub(crate) struct Conn {
     pub(crate) token: usize,
     pub(crate) phase: Phase,
     /// The transport or protocol that owns the connection.
-    #[allow(dead_code, reason = "read only through Debug, for diagnostics")]
     pub(crate) port: Port,
     /// The address dialled. `None` for an accepted connection, whose source port does not identify
     /// the peer.
@@ -72,6 +76,16 @@ pub(crate) struct Conn {
     queued: usize,
     writable: bool,
     input: Input,
+    /// Set for an incoming connection of a protected member, until its peer is authenticated.
+    pub(super) unauthenticated: Option<Unauthenticated>,
+}
+
+/// The state of a connection to which the [`Throttle`] applies.
+#[derive(Debug, Default)]
+pub(super) struct Unauthenticated {
+    /// The time that a successful handshake refunds.
+    charged: Duration,
+    pub(super) was_postponed: bool,
 }
 
 /// The knowledge about a socket's unread input.
@@ -116,6 +130,7 @@ impl Conn {
             queued: 0,
             writable: true,
             input: Input::Unknown,
+            unauthenticated: None,
         }
     }
 
@@ -296,6 +311,24 @@ impl Conn {
             }
             (read, _) => read,
         }
+    }
+
+    /// Charges an unauthenticated connection for a read that began at `started`, or refunds all its
+    /// charges if the read has completed the handshake.
+    #[cold]
+    pub(super) fn account(&mut self, throttle: &mut Throttle, started: Instant, read: &Read) {
+        let Some(state) = &mut self.unauthenticated else { return };
+        let cost = match (&self.layer, read) {
+            (Layer::Tls(session), Read::Bytes(_)) if session.is_established() => {
+                throttle.refund(started, self.port, self.remote.ip(), state.charged);
+                self.unauthenticated = None;
+                return;
+            }
+            (Layer::Plain, Read::Bytes(bytes)) => PLAIN_BYTE_COST * bytes.len() as u32,
+            _ => started.elapsed().min(MAX_HANDSHAKE_COST),
+        };
+        state.charged += cost;
+        throttle.charge(started, self.port, self.remote.ip(), cost);
     }
 
     fn read_socket(&mut self, chunk: &mut BytesMut, copier: &mut Copier) -> Read {

@@ -351,3 +351,30 @@ fn closing_the_network_releases_its_port() {
     };
     assert!(Net::bind(&plan(TransportPlan::Tcp(listen), None)).is_ok());
 }
+
+#[test]
+fn repeated_client_hello_is_postponed_and_answered_later() {
+    use rgroups_security::stream::{Side, TlsContext};
+    use rgroups_security::{ClusterKey, Keyring};
+    use std::io::Write as _;
+
+    let tls = TlsContext::with_keyring(&Keyring::new(ClusterKey::from_bytes([1; 32])));
+    let mut hello = Vec::new();
+    tls.session(Side::Client).unwrap().write_to(&mut hello).unwrap();
+    let mut net = tcp();
+    net.protect(&Protection::ClusterKey(tls), Time::ZERO, std::task::Waker::noop()).unwrap();
+    let postponed = (0..10_000).find_map(|_| {
+        let mut client = std::net::TcpStream::connect(net.bound().transport).unwrap();
+        client.write_all(&hello).unwrap();
+        net.wait(Some(Duration::from_millis(1)));
+        net.receive(Time::ZERO, &mut Vec::new());
+        net.flush();
+        let expected = (client.local_addr().unwrap(), rgroups_core::Rejection::Throttled);
+        let is_postponed = net.rejected.drain(..).any(|(from, r)| (from, r.why) == expected);
+        is_postponed.then_some(client)
+    });
+    let client = postponed.expect("the handshakes should be throttled");
+    assert!(net.deadline().is_some());
+    client.set_nonblocking(true).unwrap();
+    assert!(run(&mut net, &mut tcp(), |_, _| client.peek(&mut [0]).is_ok_and(|n| n > 0)));
+}

@@ -33,6 +33,8 @@ pub(crate) fn of_rejection(why: Rejection) -> &'static str {
         Rejection::Handshake => "RG0514",
         Rejection::Unauthorized => "RG0515",
         Rejection::NonMemberLimit => "RG0516",
+        Rejection::Throttled => "RG0533",
+        Rejection::UnconfirmedSource => "RG0534",
         Rejection::SizeLimit => "RG0445",
         _ => "RG0513",
     }
@@ -590,8 +592,32 @@ pub const ALL: &[Code] = &[
     code(
         "RG0516",
         None,
-        "closed a connection of a non-member, which exceeded a deadline or the budget of all non-members",
+        "closed a connection of a non-member, which exceeded a deadline or the budget of its listener",
         "find out why the named address connects, and restrict the ports with a firewall",
+    ),
+    code(
+        "RG0530",
+        None,
+        "a seed, discovery source or bind address needs the network, but the member has no authentication",
+        "use a cluster key or mutual TLS; on a trusted network, pass --insecure or set RGROUPS_INSECURE=1",
+    ),
+    code(
+        "RG0533",
+        None,
+        "postponed a connection, because unauthenticated connections take too much time",
+        "find out why the named address connects so often, and restrict the ports with a firewall",
+    ),
+    code(
+        "RG0534",
+        None,
+        "an address replays sealed datagrams, or does not respond to challenges",
+        "if the named address is a member, check that unicast datagrams reach it; otherwise find out why it repeats the group's traffic",
+    ),
+    code(
+        "RG0537",
+        None,
+        "this member's TLS certificate expires soon or has expired",
+        "replace the keystore with a renewed one; the member reads it without a restart",
     ),
     code(
         "RG0602",

@@ -61,6 +61,18 @@ pub enum ConfigError {
     /// with its location.
     #[error("invalid configuration:\n{0}")]
     File(Box<ConfigReport>),
+    /// A setting needs the network, but the member [stays on loopback](crate::Config::is_loopback_only).
+    #[error(
+        "{setting} would open this member to every host that can reach it; give it a cluster key \
+         (RGROUPS_KEY_FILE), or accept that with insecure(), --insecure or RGROUPS_INSECURE=1"
+    )]
+    Unprotected {
+        /// A description of the setting, such as `the seed 10.0.0.1:7800`.
+        setting: String,
+    },
+    /// The key file that `RGROUPS_KEY_FILE` names is unusable. Contains the reason.
+    #[error("RGROUPS_KEY_FILE: {0}")]
+    KeyFile(String),
 }
 
 fn did_you_mean(s: &Option<String>) -> String {
@@ -74,6 +86,8 @@ impl Diagnose for ConfigError {
             ConfigError::UnknownAttribute { .. } => "RG0101",
             ConfigError::BadValue { .. } => "RG0102",
             ConfigError::Stack(_) => "RG0104",
+            ConfigError::Unprotected { .. } => "RG0530",
+            ConfigError::KeyFile(_) => "RG0501",
             ConfigError::File(report) => {
                 report.findings().first().map_or("RG0106", Diagnostic::code)
             }
@@ -86,6 +100,9 @@ impl Diagnose for ConfigError {
             ConfigError::UnknownAttribute { protocol, .. } => {
                 Some(format!("run `rgroups config explain {protocol}` to list its attributes"))
             }
+            ConfigError::Unprotected { .. } | ConfigError::KeyFile(_) => Some(
+                "create a key file with `rgroups keygen FILE`, and copy it to all hosts".to_owned(),
+            ),
             ConfigError::BadValue { .. } | ConfigError::Stack(_) | ConfigError::File(_) => None,
         }
     }

@@ -24,7 +24,8 @@ fn exchange_messages(members: &mut [Member]) {
 fn ipv6_multicast_source() -> IpAddr {
     let addresses = interfaces().into_iter().map(|i| i.ip).filter(IpAddr::is_ipv6);
     let found = addresses.rev().find(|ip| {
-        let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("valid");
+        let config =
+            config(Kind::Udp).insecure().set("UDP", "bind_addr", &ip.to_string()).expect("valid");
         let (ch, _events) = match block_on(Channel::builder(config).connect("test")) {
             Ok(joined) => joined,
             Err(_) => return false,
@@ -38,7 +39,8 @@ fn ipv6_multicast_source() -> IpAddr {
 #[ignore = "needs IPv6"]
 fn udp_group_forms_over_ipv6() {
     let ip = ipv6_multicast_source();
-    let config = config(Kind::Udp).set("UDP", "bind_addr", &ip.to_string()).expect("an address");
+    let config =
+        config(Kind::Udp).insecure().set("UDP", "bind_addr", &ip.to_string()).expect("an address");
     let mut members = cluster(&config, 3);
     let inspection = block_on(members[0].ch.inspect()).expect("open");
     assert!(inspection.physical.iter().all(|(_, at)| at.ip() == ip), "{inspection:?}");
@@ -121,7 +123,7 @@ fn mixed_ip_versions_are_refused() {
 #[test]
 fn bind_error_lists_the_local_addresses() {
     let bind_error = |rule: &str| {
-        let c = config(Kind::Udp).set("UDP", "bind_addr", rule).expect("a rule");
+        let c = config(Kind::Udp).insecure().set("UDP", "bind_addr", rule).expect("a rule");
         block_on(Channel::builder(c).connect("test")).expect_err("cannot be bound")
     };
     let literal = bind_error("203.0.113.7");
@@ -147,6 +149,7 @@ fn bind_choice_reports_address_and_rule() {
 fn mping(address: &str) -> Config {
     let port = 30_000 + std::process::id() % 10_000;
     Config::from_plan(StackPlan::tcp_mping())
+        .insecure()
         .set("TCP", "bind_addr", address)
         .and_then(|c| c.set("TCP", "bind_port", "0"))
         .and_then(|c| c.set("MPING", "mcast_port", &port.to_string()))

@@ -162,7 +162,7 @@ fn command_line_overrides_apply_and_errors_are_located() {
     let reported = report.to_string();
     for part in [
         "--> -D:1:5\n",
-        " 1 | MFC.max_credit=1M\n",
+        " 1 | MFC.max_credit=**\n",
         "    |     ^^^^^^^^^^ did you mean \"max_credits\"?".trim_start(),
         "the stack has no protocol \"XFC\"",
     ] {

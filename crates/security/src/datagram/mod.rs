@@ -6,6 +6,9 @@
 //! responded to a *challenge* (Babel, RFC 8967). The response gives the *floors*: the lowest
 //! counters that were used after the receiver started. Held packets above them are then delivered,
 //! so that the first discovery request of a joining member is not lost.
+//!
+//! Any host can replay an authentic packet, so its source address proves nothing. Each address
+//! therefore gets its own challenge, and a replay cannot redirect or postpone that of another.
 
 mod packet;
 mod sending;
@@ -15,16 +18,17 @@ mod window;
 pub use socket::SealedSocket;
 
 use crate::keyring::Snapshot;
-use crate::{KeyError, KeyId, Keyring, Rejected};
+use crate::{KeyError, KeyId, Keyring, Rejected, Service};
 use bytes::{Bytes, BytesMut};
 use packet::{
     Control, HEADER_LEN, Header, Kind, MAGIC, NOTICE, PacketKey, PerKind, SenderId, TAG_LEN,
 };
+use rgroups_core::node::eviction_candidate;
 use rgroups_core::{Duration, Rejection, Time};
 use sending::Sending;
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use window::ReplayWindow;
 
 /// The bytes that sealing adds to a datagram.
@@ -38,11 +42,15 @@ const FIRST_RETRY: Duration = Duration::from_millis(20);
 /// challenge a new one at once, and repetitions would only delay its responses further.
 const RETRY_PER_SENDER: Duration = Duration::from_millis(4);
 const MAX_FIRST_RETRY: Duration = Duration::from_millis(600);
-/// The maximum number of senders with an outstanding challenge. A new one replaces the oldest.
+/// The maximum number of outstanding challenges. A new one replaces the oldest of the host that has
+/// the most.
 const MAX_PENDING: usize = 256;
 /// The maximum bytes held for all of them, counting [`HELD_PACKET_COST`] more for each packet.
 const MAX_HELD_BYTES: usize = 4 << 20;
 const HELD_PACKET_COST: usize = 128;
+/// An unanswered challenge is reported if its address has sent this many packets. A few are normal
+/// from a process that has just exited.
+const REPORTED_PACKETS: usize = 16;
 /// The maximum number of verified senders, which take up to 8 kB each.
 const MAX_VERIFIED: usize = 4096;
 /// A verified sender is forgotten after this much silence. It exceeds [`MAX_AGE`], so a new
@@ -120,6 +128,8 @@ pub enum Output {
 
 /// A sender that has responded to a challenge.
 struct Verified {
+    /// The source of the response, if it arrived on a socket of the transport.
+    host: Option<IpAddr>,
     windows: PerKind<ReplayWindow>,
     keys: PerKind<Option<Box<PacketKey>>>,
     last_heard: Time,
@@ -127,17 +137,21 @@ struct Verified {
     local_counters: PerKind<u64>,
 }
 
-/// A sender with an outstanding challenge.
+/// An outstanding challenge to one of the addresses from which packets of a sender have arrived.
 struct Pending {
     sender: SenderId,
     since: Time,
     /// This sealer's counters when the first packet of the sender arrived. Later packets of this
     /// sealer are younger than that sender.
     local_counters: PerKind<u64>,
-    /// The header and the source of the packet that the challenge responds to.
-    trigger: (Header, Via, SocketAddr),
+    via: Via,
+    peer: SocketAddr,
+    /// The key of the latest packet, which the challenge uses.
+    key: KeyId,
     retry_at: Time,
     held: Vec<(Header, Datagram)>,
+    /// The share of `held` in [`Sealer::held_bytes`].
+    held_bytes: usize,
 }
 
 /// Seals and opens the datagrams of one member. It performs no I/O.
@@ -163,15 +177,15 @@ impl fmt::Debug for Sealer {
 }
 
 impl Sealer {
-    /// Creates a sealer that accepts no datagram sealed before `now`.
+    /// Creates a sealer for `service` that accepts no datagram sealed before `now`.
     ///
     /// # Errors
     ///
     /// Returns [`KeyError::System`] if the operating system provides no random bytes.
-    pub fn new(keyring: &Keyring, now: Time) -> Result<Self, KeyError> {
+    pub fn new(keyring: &Keyring, service: Service, now: Time) -> Result<Self, KeyError> {
         Ok(Self {
             keys: keyring.snapshot(),
-            sending: Sending::new(crate::key::random()?),
+            sending: Sending::new(crate::key::random()?, service),
             last_sealed: None,
             started: now,
             verified: HashMap::new(),
@@ -214,7 +228,7 @@ impl Sealer {
     pub fn advance(&mut self, now: Time) {
         self.last_sealed = None;
         while self.pending.front().is_some_and(|p| now.since(p.since) >= MAX_AGE) {
-            self.abandon_oldest();
+            self.abandon(0);
         }
         for index in 0..self.pending.len() {
             if self.pending[index].retry_at <= now {
@@ -248,6 +262,13 @@ impl Sealer {
         }
         if let Some(sender) = self.verified.get_mut(&header.sender) {
             if !sender.windows[header.kind as usize].insert(header.counter) {
+                // MPING may send one packet from several interfaces.
+                if datagram.via == Via::Transport
+                    && let Some(host) = sender.host.filter(|host| *host != datagram.peer.ip())
+                {
+                    let detail = format!("it replays datagrams of {host}");
+                    return Err(Rejected::new(Rejection::UnconfirmedSource, detail));
+                }
                 return Err(Rejected::new(Rejection::Replayed, "it is a duplicate or too old"));
             }
             sender.last_heard = now;
@@ -306,7 +327,7 @@ impl Sealer {
         if let Some(key) = cached {
             key.open(header, packet, &mut self.buffer).then_some(()).ok_or_else(forged)?;
         } else {
-            let key = PacketKey::derive(cluster_key, header);
+            let key = PacketKey::derive(cluster_key, self.sending.service, header);
             key.open(header, packet, &mut self.buffer).then_some(()).ok_or_else(forged)?;
             if let Some(slot) = slot {
                 *slot = Some(key);
@@ -319,40 +340,50 @@ impl Sealer {
     fn hold(&mut self, now: Time, header: Header, datagram: Datagram) -> Result<(), Rejected> {
         let index = self.pending_index(now, header, &datagram);
         let cost = datagram.bytes.len() + HELD_PACKET_COST;
-        if self.held_bytes + cost > MAX_HELD_BYTES {
-            return Err(unconfirmed());
+        while self.held_bytes + cost > MAX_HELD_BYTES {
+            // The host that holds the most bytes makes room for the others.
+            let costs = self.pending.iter().map(|p| (p.peer.ip(), p.held_bytes));
+            let host = eviction_candidate(costs).map(|index| self.pending[index].peer.ip());
+            let host = host.filter(|host| *host != datagram.peer.ip()).ok_or_else(unconfirmed)?;
+            let evicted = self.pending.iter_mut().find(|p| p.peer.ip() == host && p.held_bytes > 0);
+            let evicted = evicted.ok_or_else(unconfirmed)?;
+            evicted.held_bytes = 0;
+            let held = std::mem::take(&mut evicted.held);
+            self.release(held, |_| false);
         }
         self.held_bytes += cost;
+        self.pending[index].held_bytes += cost;
         // The copy releases the shared buffer.
         let bytes = Bytes::copy_from_slice(&datagram.bytes);
         self.pending[index].held.push((header, Datagram { bytes, ..datagram }));
         Ok(())
     }
 
-    /// Finds or creates the entry of a sender that is not verified. A challenge is sent on the next
+    /// Finds or creates the challenge for the sender and the source of a packet. It is sent on the next
     /// call to [`Sealer::advance`].
     fn pending_index(&mut self, now: Time, header: Header, datagram: &Datagram) -> usize {
-        let trigger = (header, datagram.via, datagram.peer);
-        if let Some(index) = self.pending.iter().position(|p| p.sender == header.sender) {
-            // The newest packet shows the true address, even if older ones are replayed from others.
-            let current = &mut self.pending[index].trigger;
-            if header.kind != current.0.kind || header.counter > current.0.counter {
-                *current = trigger;
-            }
+        let Header { sender, key, .. } = header;
+        let Datagram { via, peer, .. } = *datagram;
+        let is_same = |p: &Pending| (p.sender, p.via, p.peer) == (sender, via, peer);
+        if let Some(index) = self.pending.iter().position(is_same) {
+            self.pending[index].key = key;
             return index;
         }
-        if self.pending.len() == MAX_PENDING {
-            self.abandon_oldest();
+        if self.pending.len() == MAX_PENDING
+            && let Some(index) = eviction_candidate(self.pending.iter().map(|p| (p.peer.ip(), 1)))
+        {
+            self.abandon(index);
         }
-        let (sender, local_counters) = (header.sender, self.sending.next);
-        let held = Vec::new();
         self.pending.push_back(Pending {
             sender,
             since: now,
-            local_counters,
-            trigger,
+            local_counters: self.sending.next,
+            via,
+            peer,
+            key,
             retry_at: now,
-            held,
+            held: Vec::new(),
+            held_bytes: 0,
         });
         self.pending.len() - 1
     }
@@ -363,8 +394,8 @@ impl Sealer {
         let pending = &mut self.pending[index];
         pending.retry_at = now + delay + now.since(pending.since);
         let age_us = now.since(self.started).min(MAX_AGE).as_micros() as u64;
-        let (header, via, peer) = pending.trigger;
-        self.transmit(now, header.key, via, peer, Control::Challenge { to: header.sender, age_us });
+        let Pending { sender, via, peer, key, .. } = *pending;
+        self.transmit(now, key, via, peer, Control::Challenge { to: sender, age_us });
     }
 
     /// Sends a control message with `key`, which the peer is known to have.
@@ -412,7 +443,7 @@ impl Sealer {
                     self.pending.iter().position(answers).and_then(|i| self.pending.remove(i));
                 let stale =
                     || Rejected::new(Rejection::Replayed, "it responds to no open challenge");
-                self.verify(now, pending.ok_or_else(stale)?, floors);
+                self.verify(now, pending.ok_or_else(stale)?, datagram, floors);
                 Ok(())
             }
             Some(_) => Err(Rejected::new(Rejection::Replayed, "it is addressed to another member")),
@@ -421,7 +452,20 @@ impl Sealer {
     }
 
     /// Starts the replay windows of a sender, and delivers its held packets that are recent.
-    fn verify(&mut self, now: Time, pending: Pending, floors: PerKind<u64>) {
+    fn verify(
+        &mut self,
+        now: Time,
+        mut pending: Pending,
+        response: &Datagram,
+        floors: PerKind<u64>,
+    ) {
+        for other in self.pending.iter_mut().filter(|p| p.sender == pending.sender) {
+            pending.held.append(&mut other.held);
+        }
+        self.pending.retain(|p| p.sender != pending.sender);
+        // Of several copies of a packet, the one from the responding address is delivered.
+        pending.held.sort_by_key(|(_, datagram)| datagram.peer != response.peer);
+        let host = (response.via == Via::Transport).then(|| response.peer.ip());
         let timeout = if self.verified.len() < MAX_VERIFIED { IDLE_TIMEOUT } else { 2 * MAX_AGE };
         self.verified.retain(|_, sender| now.since(sender.last_heard) < timeout);
         // Most silent senders have left, and the keys of the others can be derived again.
@@ -440,14 +484,18 @@ impl Sealer {
         let (keys, local_counters) = (Default::default(), pending.local_counters);
         self.verified.insert(
             pending.sender,
-            Box::new(Verified { windows, keys, last_heard: now, local_counters }),
+            Box::new(Verified { host, windows, keys, last_heard: now, local_counters }),
         );
     }
 
-    fn abandon_oldest(&mut self) {
-        if let Some(pending) = self.pending.pop_front() {
-            self.release(pending.held, |_| false);
+    fn abandon(&mut self, index: usize) {
+        let Some(pending) = self.pending.remove(index) else { return };
+        if pending.held.len() >= REPORTED_PACKETS {
+            let detail = "it sends sealed datagrams but does not respond to challenges";
+            let rejected = Rejected::new(Rejection::UnconfirmedSource, detail);
+            self.output.push_back(Output::Reject(pending.peer, rejected));
         }
+        self.release(pending.held, |_| false);
     }
 
     /// Delivers the held packets that `accept` selects, and rejects the others.

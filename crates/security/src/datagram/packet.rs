@@ -9,7 +9,7 @@
 //! | 6 | counter |
 //! | n + 16 | ciphertext and tag of AES-256-GCM, with the fields above as associated data |
 
-use crate::{ClusterKey, KeyId};
+use crate::{ClusterKey, KeyId, Service};
 use aws_lc_rs::aead::{self, Aad, LessSafeKey, Nonce, UnboundKey};
 use bytes::{BufMut as _, BytesMut};
 
@@ -72,7 +72,7 @@ impl Header {
     }
 }
 
-/// The key of one sender, kind and epoch, derived as in SFrame (RFC 9605, section 4.4.2).
+/// The key of one service, sender, kind and epoch, derived as in SFrame (RFC 9605, section 4.4.2).
 pub(super) struct PacketKey {
     /// A header that this key applies to.
     origin: Header,
@@ -81,10 +81,12 @@ pub(super) struct PacketKey {
 }
 
 impl PacketKey {
-    pub(super) fn derive(cluster_key: &ClusterKey, header: &Header) -> Box<Self> {
+    pub(super) fn derive(cluster_key: &ClusterKey, service: Service, header: &Header) -> Box<Self> {
+        let label = service.label();
         let (kind, epoch) = ([header.kind as u8], header.epoch().to_be_bytes());
-        let key = cluster_key.derive::<32>(&[b"datagram key", &header.sender, &kind, &epoch]);
-        let salt = *cluster_key.derive(&[b"datagram salt", &header.sender, &kind, &epoch]);
+        let key =
+            cluster_key.derive::<32>(&[b"datagram key", &header.sender, &kind, &epoch, &label]);
+        let salt = *cluster_key.derive(&[b"datagram salt", &header.sender, &kind, &epoch, &label]);
         let key = UnboundKey::new(&aead::AES_256_GCM, &*key).expect("the key should have 32 bytes");
         Box::new(Self { origin: *header, key: LessSafeKey::new(key), salt })
     }

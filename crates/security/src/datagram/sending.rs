@@ -2,7 +2,7 @@
 
 use super::packet::{Header, Kind, PacketKey, PerKind, SenderId};
 use super::{MAX_AGE, OVERHEAD, reserve};
-use crate::ClusterKey;
+use crate::{ClusterKey, Service};
 use bytes::{Bytes, BytesMut};
 use rgroups_core::{Duration, Time};
 use std::collections::VecDeque;
@@ -12,6 +12,7 @@ const RESOLUTION: Duration = Duration::from_millis(1);
 
 pub(super) struct Sending {
     pub(super) id: SenderId,
+    pub(super) service: Service,
     /// The counter of the next packet of each kind.
     pub(super) next: PerKind<u64>,
     keys: PerKind<Option<Box<PacketKey>>>,
@@ -21,9 +22,9 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    pub(super) fn new(id: SenderId) -> Self {
+    pub(super) fn new(id: SenderId, service: Service) -> Self {
         let (keys, history, buffer) = Default::default();
-        Self { id, next: [0; 3], keys, history, buffer }
+        Self { id, service, next: [0; 3], keys, history, buffer }
     }
 
     pub(super) fn seal(
@@ -45,7 +46,7 @@ impl Sending {
         let cached = &mut self.keys[kind as usize];
         cached.take_if(|cached| !cached.applies_to(&header));
         reserve(&mut self.buffer, plaintext.len() + OVERHEAD);
-        cached.get_or_insert_with(|| PacketKey::derive(key, &header)).seal(
+        cached.get_or_insert_with(|| PacketKey::derive(key, self.service, &header)).seal(
             &header,
             plaintext,
             &mut self.buffer,

@@ -1,7 +1,7 @@
 //! A [`Sealer`] on the system clock, for tools with a simple socket loop.
 
 use super::{Datagram, Output, Sealer, Via};
-use crate::{KeyError, Keyring, Rejected};
+use crate::{KeyError, Keyring, Rejected, Service};
 use bytes::Bytes;
 use rgroups_core::Time;
 use std::net::SocketAddr;
@@ -17,13 +17,14 @@ pub struct SealedSocket {
 }
 
 impl SealedSocket {
-    /// Creates the state of one socket.
+    /// Creates the state of one socket of `service`.
     ///
     /// # Errors
     ///
     /// Returns the errors of [`Sealer::new`].
-    pub fn new(keyring: Option<&Keyring>) -> Result<Self, KeyError> {
-        let sealer = keyring.map(|keyring| Sealer::new(keyring, Time::ZERO)).transpose()?;
+    pub fn new(keyring: Option<&Keyring>, service: Service) -> Result<Self, KeyError> {
+        let sealer =
+            keyring.map(|keyring| Sealer::new(keyring, service, Time::ZERO)).transpose()?;
         Ok(Self { sealer, origin: Instant::now() })
     }
 

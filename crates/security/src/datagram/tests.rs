@@ -4,6 +4,8 @@ use super::*;
 use crate::ClusterKey;
 use rgroups_core::Rng;
 
+const REPLAYER: [u8; 4] = [10, 0, 0, 5];
+
 fn keyring(n: u8) -> Keyring {
     Keyring::new(ClusterKey::from_bytes([n; 32]))
 }
@@ -22,7 +24,7 @@ struct Host {
 impl Host {
     fn new(keyring: &Keyring, now: Time) -> Self {
         Self {
-            sealer: Sealer::new(keyring, now).unwrap(),
+            sealer: Sealer::new(keyring, Service::Transport, now).unwrap(),
             delivered: Vec::new(),
             rejected: Vec::new(),
         }
@@ -30,6 +32,12 @@ impl Host {
 
     fn seal(&mut self, now: Time, text: &str) -> Bytes {
         self.sealer.seal(now, true, Bytes::copy_from_slice(text.as_bytes()))
+    }
+
+    /// Receives a packet from a port of a host that never responds.
+    fn replay(&mut self, now: Time, port: usize, packet: &Bytes) {
+        let peer = (REPLAYER, port as u16).into();
+        self.sealer.open(now, Datagram { via: Via::Transport, peer, bytes: packet.clone() });
     }
 
     /// Receives packets, and returns those to send.
@@ -45,6 +53,7 @@ impl Host {
         while let Some(output) = self.sealer.poll() {
             match output {
                 Output::Deliver(datagram) => self.delivered.push(datagram.bytes),
+                Output::Transmit(datagram) if datagram.peer.ip() == IpAddr::from(REPLAYER) => {}
                 Output::Transmit(datagram) => sent.push(datagram.bytes),
                 Output::Reject(_, rejected) => self.rejected.push(rejected.why),
             }
@@ -83,9 +92,9 @@ fn packet_matches_an_independent_implementation() {
     let header =
         Header { kind: Kind::Multicast, key: key.id(), sender: [0xa5; 16], counter: (3 << 20) + 7 };
     let mut packet = BytesMut::new();
-    PacketKey::derive(&key, &header).seal(&header, b"hello", &mut packet);
+    PacketKey::derive(&key, Service::Transport, &header).seal(&header, b"hello", &mut packet);
     let expected = "f10162d2bf61a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5000000300007\
-                    102774a8aa356121a20c6745c07ff889abd9649268";
+                    59f7c9ae5fafda356a12266f42d17b62174e00f473";
     assert_eq!(format!("{packet:x}"), expected);
     assert_eq!((Header::decode(&packet), packet.len()), (Some(header), 5 + OVERHEAD));
 }
@@ -244,4 +253,45 @@ fn challenges_to_many_slow_senders_are_rarely_repeated() {
     assert_eq!(b.receive(ms(1), packets).len(), 200);
     let repeated: usize = (2..1_000).map(|at| b.receive(ms(at), []).len()).sum();
     assert_eq!(repeated, 200);
+}
+
+#[test]
+fn replays_neither_redirect_nor_displace_a_challenge() {
+    // From many ports, the replays exceed both the challenges and the held bytes.
+    for ports in [1, 2 * MAX_PENDING] {
+        let keys = keyring(1);
+        let (mut a, mut b) = (Host::new(&keys, ms(0)), Host::new(&keys, ms(5_000)));
+        let recorded = a.seal(ms(1), &"x".repeat(30_000));
+        let flood = |b: &mut Host, now| (0..ports).for_each(|port| b.replay(now, port, &recorded));
+        flood(&mut b, ms(5_000));
+        b.receive(ms(5_000), []);
+        let (now, text) = (ms(5_001), Bytes::from(vec![7; 60_000]));
+        let challenge = b.receive(now, [a.sealer.seal(now, false, text.clone())]);
+        assert_eq!(challenge.len(), 1);
+        flood(&mut b, now);
+        exchange(now, &mut b, &mut a, challenge);
+        assert!(b.delivered == [text]);
+        assert_eq!((b.sealer.held_bytes, b.sealer.deadline()), (0, None));
+    }
+}
+
+#[test]
+fn replayer_is_reported_whether_or_not_the_sender_is_known() {
+    let keys = keyring(1);
+    let [mut a, mut b, mut c] = [(); 3].map(|()| Host::new(&keys, ms(0)));
+    let recorded = send(ms(1), &mut a, &mut b, "once");
+    for host in [&mut b, &mut c] {
+        (0..REPORTED_PACKETS).for_each(|_| host.replay(ms(2), 9, &recorded));
+        host.sealer.advance(ms(2) + MAX_AGE);
+        let Some(Output::Reject(from, rejected)) = host.sealer.poll() else { panic!("no report") };
+        assert_eq!((from, rejected.why), ((REPLAYER, 9).into(), Rejection::UnconfirmedSource));
+    }
+}
+
+#[test]
+fn datagram_of_another_service_fails_authentication() {
+    let mut diagnostics = Sealer::new(&keyring(1), Service::Diagnostics, ms(0)).unwrap();
+    let mut b = Host::new(&keyring(1), ms(0));
+    b.receive(ms(1), [diagnostics.seal(ms(1), false, "keys".into())]);
+    assert_eq!(b.rejected, [Rejection::Forged]);
 }

@@ -1,5 +1,7 @@
 //! TLS with the certificates that the `tls.*` attributes of TCP name (JGroups `TLS`).
 
+use super::expiry::{ExpiryWarnings, Validity};
+use super::names::AllowedNames;
 use super::session::UNTRUSTED;
 use super::trust::{Leaf, Trust};
 use super::{Configs, Side, TlsContext};
@@ -14,6 +16,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::SystemTime;
 
 /// The result of [`TlsContext::self_test`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +31,7 @@ pub enum SelfTest {
 
 impl TlsContext {
     /// Reads the keystore and the truststore of `config`, and follows their changes. New connections
-    /// use the new files, and existing ones stay open.
+    /// use the new files, and existing ones stay open. An overdue renewal is logged as `RG0537`.
     ///
     /// # Errors
     ///
@@ -41,14 +44,17 @@ impl TlsContext {
         let files = Files { config: config.clone(), keystore, truststore };
         let mut own = files.credentials()?;
         let configs = Arc::new(RwLock::new(files.configs(&own)?));
-        crate::reload::watch(paths, Arc::downgrade(&configs), move |configs| {
+        let mut check_expiry = expiry_check(files.keystore.clone());
+        check_expiry(&configs);
+        let reload = move |configs: Arc<RwLock<Configs>>| {
             // An unusable keystore must not delay the removal of a trusted certificate.
             let renewed = files.credentials().map(|loaded| own = loaded);
             let loaded = files.configs(&own)?;
             *configs.write().unwrap_or_else(PoisonError::into_inner) = loaded;
             renewed
-        })
-        .map_err(|e| e.to_string())?;
+        };
+        crate::reload::watch(paths, Arc::downgrade(&configs), reload, check_expiry)
+            .map_err(|e| e.to_string())?;
         Ok(Self { configs, keyring: None })
     }
 
@@ -74,6 +80,21 @@ impl TlsContext {
     }
 }
 
+/// Returns a function that logs the warning about the expiry whenever one is due.
+fn expiry_check(keystore: PathBuf) -> impl FnMut(&RwLock<Configs>) {
+    let mut warnings = ExpiryWarnings::default();
+    move |configs| {
+        let validity = configs.read().unwrap_or_else(PoisonError::into_inner).validity;
+        if let Some(warning) = validity.and_then(|v| warnings.poll(v, SystemTime::now())) {
+            tracing::warn!(
+                code = "RG0537",
+                "the certificate in {keystore:?} {warning}; renew it, because every new \
+                 connection needs a valid one"
+            );
+        }
+    }
+}
+
 struct Files {
     config: TcpConfig,
     keystore: PathBuf,
@@ -83,6 +104,7 @@ struct Files {
 /// The content of a keystore.
 struct Credentials {
     own: Arc<SingleCertAndKey>,
+    validity: Option<Validity>,
     /// The certificates that are trusted if there is no truststore.
     trusted: Vec<CertificateDer<'static>>,
 }
@@ -95,11 +117,24 @@ impl Files {
         let keys = Keystore::read(keystore, password, Some(password)).map_err(in_keystore)?;
         let identity = keys.identity(config.tls_keystore_alias.as_deref()).map_err(in_keystore)?;
         let own = certified_key(identity).map_err(|e| in_keystore(format!("{keystore:?}: {e}")))?;
-        Ok(Credentials { own: Arc::new(SingleCertAndKey::from(own)), trusted: keys.trusted() })
+        let chain = identity.chain.iter().filter_map(|certificate| Leaf::parse(certificate).ok());
+        let periods = chain.map(|certificate| Validity {
+            not_before: certificate.not_before.to_system_time(),
+            not_after: certificate.not_after.to_system_time(),
+        });
+        let validity = periods.min_by_key(|period| period.not_after);
+        Ok(Credentials {
+            own: Arc::new(SingleCertAndKey::from(own)),
+            validity,
+            trusted: keys.trusted(),
+        })
     }
 
     /// Reads the truststore, and combines it with the content of the keystore.
-    fn configs(&self, Credentials { own, trusted }: &Credentials) -> Result<Configs, String> {
+    fn configs(
+        &self,
+        Credentials { own, validity, trusted }: &Credentials,
+    ) -> Result<Configs, String> {
         let Self { config, keystore, truststore } = self;
         let trusted = match truststore {
             Some(path) => {
@@ -111,7 +146,9 @@ impl Files {
             None => trusted.clone(),
         };
         let provider = Arc::new(default_provider());
-        let trust = Trust::new(trusted, config.tls_client_auth == ClientAuth::Need, &provider);
+        let names = config.tls_allowed_names.as_deref().map(AllowedNames::parse).transpose()?;
+        let trust =
+            Trust::new(trusted, names, config.tls_client_auth == ClientAuth::Need, &provider);
         let path = truststore.as_ref().unwrap_or(keystore);
         let trust = Arc::new(
             trust.ok_or_else(|| format!("TCP.tls.truststore_path: {path:?} has no certificate"))?,
@@ -134,7 +171,7 @@ impl Files {
         // The extended master secret (RFC 7627) binds the keys of TLS 1.2 to the handshake.
         client.require_ems = true;
         server.require_ems = true;
-        Ok(Configs::new(client, server))
+        Ok(Configs { validity: *validity, ..Configs::new(client, server) })
     }
 }
 

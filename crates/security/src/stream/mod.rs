@@ -6,6 +6,9 @@ mod blocking;
 #[cfg(feature = "tls")]
 mod certificates;
 mod cluster_key;
+mod expiry;
+#[cfg(feature = "tls")]
+mod names;
 mod proofs;
 mod session;
 #[cfg(feature = "tls")]
@@ -14,9 +17,10 @@ mod trust;
 pub use blocking::Stream;
 #[cfg(feature = "tls")]
 pub use certificates::SelfTest;
+pub use expiry::Validity;
 pub use session::Session;
 
-use crate::{Keyring, Rejected};
+use crate::{Keyring, Rejected, Service};
 use rgroups_core::Rejection;
 use rustls::{ClientConfig, ServerConfig};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -52,6 +56,8 @@ pub enum Side {
 struct Configs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
+    /// `None` with a cluster key.
+    validity: Option<Validity>,
 }
 
 impl Configs {
@@ -61,7 +67,7 @@ impl Configs {
         client.enable_sni = false;
         server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        Self { client: Arc::new(client), server: Arc::new(server) }
+        Self { client: Arc::new(client), server: Arc::new(server), validity: None }
     }
 }
 
@@ -80,18 +86,35 @@ impl std::fmt::Debug for TlsContext {
 }
 
 impl TlsContext {
-    /// Creates a context in which both sides prove that they have a key of `keyring`.
+    /// Creates a context in which both sides prove that they have a key of `keyring`. It serves
+    /// [`Service::Transport`]; see [`TlsContext::for_service`].
     pub fn with_keyring(keyring: &Keyring) -> Self {
         // Seeding the generator can be slow, and must not delay the first handshake. That handshake
         // reports any error.
         let _ = crate::key::random::<1>();
-        let configs = Arc::new(RwLock::new(cluster_key::configs(keyring)));
+        let configs = Arc::new(RwLock::new(cluster_key::configs(keyring, Service::Transport)));
         Self { configs, keyring: Some(keyring.clone()) }
+    }
+
+    /// Returns the context for the connections of `service`. With a cluster key, a handshake between
+    /// different services fails. Certificates do not distinguish services, because JGroups does not.
+    #[must_use]
+    pub fn for_service(&self, service: Service) -> Self {
+        let mut context = self.clone();
+        if let Some(keyring) = &self.keyring {
+            context.configs = Arc::new(RwLock::new(cluster_key::configs(keyring, service)));
+        }
+        context
     }
 
     /// Returns the keyring, unless the context uses certificates.
     pub fn keyring(&self) -> Option<&Keyring> {
         self.keyring.as_ref()
+    }
+
+    /// Returns the validity of the current certificate, unless the context uses a cluster key.
+    pub fn validity(&self) -> Option<Validity> {
+        self.configs.read().unwrap_or_else(PoisonError::into_inner).validity
     }
 
     /// Wakes `waker`, for as long as it exists, whenever the sessions need [`Session::check_keys`].

@@ -198,9 +198,14 @@ impl Session {
             return Ok(());
         };
         let (keys, side) = (keyring.snapshot(), *side);
+        // rustls negotiates only the configured protocol, but accepts a peer that omits ALPN.
+        let Some(label) = self.tls.alpn_protocol() else {
+            return Err(self.describe(&Error::NoApplicationProtocol));
+        };
         let public_key = self.tls.peer_certificates().and_then(<[_]>::first);
-        let key =
-            public_key.and_then(|public_key| cluster_key::find(&keys.keys, public_key)).cloned();
+        let key = public_key
+            .and_then(|public_key| cluster_key::find(&keys.keys, label, public_key))
+            .cloned();
         let key = key.ok_or_else(|| {
             self.describe(&CertificateError::ApplicationVerificationFailure.into())
         })?;
@@ -235,6 +240,9 @@ impl Session {
                 (Rejection::Handshake, "the peer's certificate has expired".into())
             }
             Error::InvalidCertificate(CertificateError::Other(cause)) => (Rejection::Handshake, cause.to_string()),
+            Error::NoApplicationProtocol | Error::AlertReceived(Alert::NoApplicationProtocol) => {
+                (Rejection::Handshake, "the two sides are different services, such as a transport and FD_SOCK2; check the port".into())
+            }
             Error::NoCertificatesPresented => (Rejection::Handshake, "the peer presented no certificate".into()),
             Error::AlertReceived(Alert::CertificateExpired) => {
                 (Rejection::Handshake, "the peer reports that this member's certificate has expired or is not valid yet".into())

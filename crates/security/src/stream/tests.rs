@@ -254,6 +254,45 @@ mod with_certificates {
     }
 
     #[test]
+    fn peer_of_a_shared_authority_needs_an_allowed_name() {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let truststore = write("shared-authority.pem", authority.pem());
+        let issue = |file: &str, name: Option<rcgen::SanType>| {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            params.distinguished_name.push(rcgen::DnType::CommonName, "shop.test");
+            params.subject_alt_names.extend(name);
+            write(file, key.serialize_pem() + &params.signed_by(&key, &authority).unwrap().pem())
+        };
+        let dns = |name: &str| Some(rcgen::SanType::DnsName(name.try_into().unwrap()));
+        let uri = |name: &str| Some(rcgen::SanType::URI(name.try_into().unwrap()));
+        let keystore = issue("shop.pem", dns("shop.test"));
+        let allowing = |names: &str| {
+            open(&[
+                ("keystore_path", &keystore),
+                ("truststore_path", &truststore),
+                ("allowed_names", names),
+            ])
+        };
+        assert!(allowing("").is_err() && allowing("spiffe://test/*").is_err());
+        let member = allowing("shop.test, *.pods.test, spiffe://test/shop").unwrap();
+        for name in [dns("SHOP.test"), dns("a.pods.test"), uri("spiffe://test/shop")] {
+            let peer = context(&issue("peer.pem", name), &truststore);
+            Pair::connect(&peer, &member).assert_works();
+            Pair::connect(&member, &peer).assert_works();
+        }
+        let names = ["blog.test", "*.test", "pods.test", "a.b.pods.test", "spiffe://test/shop"];
+        for name in names.map(dns).into_iter().chain([uri("spiffe://test/shop/a"), None]) {
+            let peer = context(&issue("peer.pem", name.clone()), &truststore);
+            let [_, as_server] = details(&Pair::connect(&peer, &member));
+            let [as_client, _] = details(&Pair::connect(&member, &peer));
+            assert!(as_server.contains("allowed_names") && as_client == as_server, "{name:?}");
+        }
+    }
+
+    #[test]
     fn truststore_is_reloaded_while_the_keystore_is_unusable() {
         let copy = |name, from| write(name, std::fs::read(from).unwrap());
         let (keystore, truststore) =
@@ -306,4 +345,33 @@ mod with_certificates {
 fn plain_member_names_a_cluster_key_as_a_cause_of_tls() {
     let detail = require_plain_text(&[0x16, 0x03, 0x01]).unwrap_err().detail;
     assert!(detail.starts_with("the peer uses a cluster key or"), "{detail}");
+}
+
+#[test]
+fn cluster_key_connects_only_equal_services() {
+    let monitor = Service::Layer(rgroups_wire::ProtId::FD_SOCK2);
+    let services = [Service::Transport, monitor, Service::State, Service::Diagnostics];
+    let context = keyed(1, &[]);
+    for client in services {
+        for server in services {
+            let mut pair =
+                Pair::connect(&context.for_service(client), &context.for_service(server));
+            if client == server {
+                pair.assert_works();
+            } else {
+                assert!(pair.errors.into_iter().all(|e| e.unwrap().detail.contains("services")));
+            }
+        }
+    }
+}
+
+/// The vector was computed from docs/reference/wire-extensions.md with Python's `cryptography`.
+#[test]
+fn public_key_matches_an_independent_implementation() {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    let keys = [ClusterKey::from_bytes(std::array::from_fn(|i| i as u8))];
+    let encoded = "MCowBQYDK2VwAyEAebzHNyjzciU7mxj7DFcchboD3m2F0/f54yhMi+P2ty4=";
+    let public_key = BASE64_STANDARD.decode(encoded).unwrap().into();
+    assert!(cluster_key::find(&keys, &Service::Transport.label(), &public_key).is_some());
+    assert!(cluster_key::find(&keys, &Service::State.label(), &public_key).is_none());
 }

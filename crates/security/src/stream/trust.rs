@@ -2,8 +2,10 @@
 //!
 //! A certificate is trusted if it is in the truststore itself (*pinned*), or if it chains to one that
 //! is. Host names are not checked, because members are addressed by IP and may share a certificate.
+//! If there are [`AllowedNames`], the certificate must also have one of them.
 
 use super::cluster_key::signature_methods;
+use super::names::AllowedNames;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{
@@ -25,7 +27,7 @@ pub(super) struct Leaf {
     pub(super) public_key_info: SubjectPublicKeyInfoDer<'static>,
     /// Whether it has version 1 and is not self-issued.
     is_issued_version1: bool,
-    not_before: x509_cert::time::Time,
+    pub(super) not_before: x509_cert::time::Time,
     pub(super) not_after: x509_cert::time::Time,
 }
 
@@ -72,6 +74,7 @@ pub(super) struct Trust {
     roots: Arc<RootCertStore>,
     /// Verifies the chains of clients, which need another key usage than those of servers.
     clients: Arc<dyn ClientCertVerifier>,
+    allowed_names: Option<AllowedNames>,
     requires_client_certificate: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -80,6 +83,7 @@ impl Trust {
     /// Returns `None` if `trusted` has no valid certificate.
     pub(super) fn new(
         trusted: Vec<CertificateDer<'static>>,
+        allowed_names: Option<AllowedNames>,
         requires_client_certificate: bool,
         provider: &Arc<CryptoProvider>,
     ) -> Option<Self> {
@@ -93,9 +97,14 @@ impl Trust {
             pinned: trusted,
             roots,
             clients: clients.build().ok()?,
+            allowed_names,
             requires_client_certificate,
             algorithms,
         })
+    }
+
+    fn check_names(&self, certificate: &CertificateDer<'_>) -> Result<(), CertificateError> {
+        self.allowed_names.as_ref().map_or(Ok(()), |names| names.check(certificate))
     }
 
     /// Checks the dates of a pinned certificate, and leaves any other to `check_chain`.
@@ -178,6 +187,7 @@ impl ServerCertVerifier for Trust {
                 self.algorithms.all,
             )
         })?;
+        self.check_names(certificate)?;
         Ok(ServerCertVerified::assertion())
     }
 }
@@ -194,6 +204,7 @@ impl ClientCertVerifier for Trust {
         self.check(certificate, now, || {
             self.clients.verify_client_cert(certificate, intermediates, now).map(drop)
         })?;
+        self.check_names(certificate)?;
         Ok(ClientCertVerified::assertion())
     }
 

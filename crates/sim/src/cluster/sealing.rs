@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rgroups_core::node::RawEvent;
 use rgroups_core::{Duration, Time};
 use rgroups_security::datagram::{Datagram, Output, Sealer, Via};
-use rgroups_security::{ClusterKey, Keyring};
+use rgroups_security::{ClusterKey, Keyring, Service};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
@@ -58,8 +58,8 @@ impl Cluster {
             let due = self.due_key(host);
             let keyring = Keyring::new(self.keys[due].clone());
             let now = self.members[host.0].drift.local(self.now);
-            let sealer =
-                Sealer::new(&keyring, now).expect("the system should provide random bytes");
+            let sealer = Sealer::new(&keyring, Service::Transport, now)
+                .expect("the system should provide random bytes");
             Sealing { sealer, keyring, primary: usize::MAX }
         })
     }

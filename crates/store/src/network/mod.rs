@@ -3,6 +3,7 @@
 //! Every member pings the voters, and so learns their [`Presence`]. If a peer does not answer, a
 //! voter that does relays the traffic, so one broken link affects nobody.
 
+mod fuzzing;
 mod peers;
 mod stream;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rgroups_wire::Uuid;
 
+pub use self::fuzzing::fuzz_network;
 pub(crate) use self::peers::{Live, Peers};
 use self::stream::{Receiver, Sender};
 use crate::message::{Frame, Lane, Message, Presence, decode, encode};

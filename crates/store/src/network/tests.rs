@@ -116,6 +116,7 @@ fn mutated_datagrams_cause_no_panic() {
     let mut rng = SmallRng::seed_from_u64(1);
     let mut network = Network::new(Uuid::new(1, 1), &Config::default());
     let vectors = vectors();
+    let mut sequence = Vec::new();
     for now in (0..50_000).map(Duration::from_millis) {
         let mut bytes = vectors[rng.random_range(0..vectors.len())].1.to_vec();
         for _ in 0..rng.random_range(1..4) {
@@ -127,6 +128,11 @@ fn mutated_datagrams_cause_no_panic() {
             );
         }
         crate::fuzz(&bytes);
+        sequence.extend([rng.random_range(0..32), bytes.len() as u8]);
+        sequence.extend(&bytes);
+        if sequence.len() > 1_000 {
+            crate::fuzz_network(&std::mem::take(&mut sequence));
+        }
         network.receive(Uuid::new(1, 2), &bytes, now);
         network.flush(now);
     }

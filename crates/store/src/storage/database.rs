@@ -3,7 +3,9 @@
 
 use std::error::Error;
 use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, Write as _};
+#[cfg(unix)]
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -61,12 +63,26 @@ pub(super) fn builder() -> redb::Builder {
     builder
 }
 
-fn create_private(path: &Path, is_exclusive: bool) -> std::io::Result<File> {
+/// Creates a file that only its owner can read. Unless `is_exclusive` is set, an existing file is
+/// opened instead. A link is refused, because writes would change a file outside the directory.
+fn create_private(path: &Path, is_exclusive: bool) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).create_new(is_exclusive).truncate(false);
+    options.read(true).write(true);
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
+    options.mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    match options.clone().create_new(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && !is_exclusive => {}
+        created => return created,
+    }
+    if path.is_symlink() {
+        return Err(io::Error::other("it is a symbolic link"));
+    }
+    let file = options.open(path)?;
+    #[cfg(unix)]
+    if file.metadata()?.nlink() > 1 {
+        return Err(io::Error::other("it has another hard link"));
+    }
+    Ok(file)
 }
 
 /// Makes the entries of a directory durable.
@@ -92,7 +108,7 @@ impl Database {
         let file = path.join(FILE);
         fs::create_dir_all(path)?;
         let is_new = !file.exists();
-        create_private(&file, false).map_err(|error| format!("{FILE}: {error}"))?;
+        let file = create_private(&file, false).map_err(|error| format!("{FILE}: {error}"))?;
         let journal = create_private(&path.join(journal::FILE), false)
             .map_err(|error| format!("{}: {error}", journal::FILE))?;
         sync_directory(path)?;
@@ -100,7 +116,7 @@ impl Database {
             sync_directory(&path.join(".."))?;
         }
         for _ in 0..OPEN_ATTEMPTS {
-            match builder().create(&file) {
+            match builder().create_with_backend(FileBackend::new(file.try_clone()?)) {
                 Ok(redb) => {
                     let journal = Box::new(FileBackend::new(journal));
                     return Self::load(redb, journal, salt, Some(path.to_owned()));

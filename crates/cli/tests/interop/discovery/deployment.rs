@@ -16,7 +16,8 @@ fn api_server_accepts_the_manifests() {
 fn assert_accepted(file: &str, namespace: &str) {
     let services = Services::get();
     services.create_restricted_namespace(namespace);
-    let mut objects = ["secret.example.yaml", file].map(manifests::read).concat();
+    let mut objects =
+        ["secret.example.yaml", "network-policy.yaml", file].map(manifests::read).concat();
     // No controller runs, so create a pod as the StatefulSet or the Deployment would.
     let mut specs = objects.iter().map(|object| &object["spec"]);
     let workload = specs.find(|spec| spec["template"].is_object()).expect("a workload");
@@ -31,8 +32,8 @@ fn assert_accepted(file: &str, namespace: &str) {
         let version = object["apiVersion"].as_str().expect("a string");
         let root = if version == "v1" { "api" } else { "apis" };
         let kind = object["kind"].as_str().expect("a string").to_lowercase();
-        let path =
-            format!("{root}/{version}/namespaces/{namespace}/{kind}s?fieldValidation=Strict");
+        let kind = kind.strip_suffix('y').map_or(format!("{kind}s"), |stem| format!("{stem}ies"));
+        let path = format!("{root}/{version}/namespaces/{namespace}/{kind}?fieldValidation=Strict");
         services.call("POST", &path, &object);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the limits on the connections of non-members, on a node that has formed a group alone.
 
 use crate::node::dialer::{MAX_ATTEMPTS, MAX_WAITING, MIN_ATTEMPT_TIME};
-use crate::node::non_members::{FRAME_TIMEOUT, MAX_BYTES, MAX_CONNECTIONS};
+use crate::node::non_members::{Budget, FRAME_TIMEOUT, MAX_BYTES, MAX_CONNECTIONS};
 use crate::node::*;
 use crate::plan::StackPlan;
 use crate::stack::net::{ConnId, OutFrame, Route};
@@ -15,6 +15,10 @@ const MONITOR: Port = Port::Layer(ProtId::FD_SOCK2);
 
 fn at(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
+}
+
+fn stranger(n: usize) -> SocketAddr {
+    ([10, 9, 0, 5], 20_000 + n as u16).into()
 }
 
 struct Victim {
@@ -39,10 +43,14 @@ impl Victim {
 
     /// Accepts a connection whose handshake names the port `peer`.
     fn accept(&mut self, port: Port, peer: u16) -> ConnId {
+        self.accept_from(at(40_000), port, at(peer))
+    }
+
+    fn accept_from(&mut self, from: SocketAddr, port: Port, peer: SocketAddr) -> ConnId {
         let conn = ConnId(RawOp::ACCEPTED + self.accepted);
         self.accepted += 1;
-        self.node.receive(self.now, RawEvent::Accepted { conn, port, from: at(40_000) });
-        self.read(conn, &Handshake { version: Version::CURRENT, peer: at(peer).into() }.to_bytes());
+        self.node.receive(self.now, RawEvent::Accepted { conn, port, from });
+        self.read(conn, &Handshake { version: Version::CURRENT, peer: peer.into() }.to_bytes());
         conn
     }
 
@@ -89,14 +97,13 @@ impl Victim {
 }
 
 #[test]
-fn listeners_share_one_budget_and_new_connections_replace_silent_ones() {
+fn new_connections_replace_silent_ones() {
     let mut v = Victim::new();
     let members = [v.accept(Port::Transport, 7810), v.accept(MONITOR, 7910)];
     let active = v.accept(Port::Transport, 19_999);
     v.read(active, &[0, 0, 0, 1, 7]);
-    let ports = [Port::Transport, MONITOR];
     let idle: Vec<_> =
-        (0..MAX_CONNECTIONS + 2).map(|n| v.accept(ports[n % 2], 20_000 + n as u16)).collect();
+        (0..MAX_CONNECTIONS + 2).map(|n| v.accept(Port::Transport, 20_000 + n as u16)).collect();
     assert_eq!(v.closed_after(Duration::ZERO), idle[..3]);
     assert_eq!(v.node.poll_deadline(), Some(Time::ZERO + FRAME_TIMEOUT));
     let mut rest = v.closed_after(FRAME_TIMEOUT);
@@ -179,4 +186,42 @@ fn peers_that_refused_a_connection_are_forgotten() {
     }
     let state = alloc::format!("{:?}", v.node.io);
     assert!(state.contains(":20009") && !state.contains(":20000"), "{state}");
+}
+
+#[test]
+fn idle_connections_displace_only_those_of_their_source_and_listener() {
+    let mut v = Victim::new();
+    for (port, limit) in [(MONITOR, Budget::LAYER.connections), (Port::Transport, MAX_CONNECTIONS)]
+    {
+        let idle: Vec<_> =
+            (0..limit).map(|n| v.accept_from(stranger(n), port, stranger(n))).collect();
+        idle.iter().for_each(|conn| v.read(*conn, &[0, 0, 0, 1, 0]));
+        assert_eq!(v.closed_after(Duration::ZERO), []);
+        v.accept(port, 19_999);
+        assert_eq!(v.closed_after(Duration::ZERO), [idle[0]]);
+        let (_, traffic) = &v.node.stack().foreign_traffic().rejected[&Rejection::NonMemberLimit];
+        assert_eq!(traffic.from, Some(stranger(0)));
+    }
+}
+
+#[test]
+fn buffered_bytes_displace_only_connections_of_their_source() {
+    let mut v = Victim::new();
+    let conns = [(at(19_999), 4), (stranger(0), 3), (stranger(1), 2)].map(|(from, eighths)| {
+        let conn = v.accept_from(from, Port::Transport, from);
+        v.read(conn, &60_000_000u32.to_be_bytes());
+        v.read(conn, &std::vec![0; MAX_BYTES / 8 * eighths]);
+        conn
+    });
+    assert_eq!(v.closed_after(Duration::ZERO), [conns[1]]);
+}
+
+#[test]
+fn untrusted_connection_from_another_host_does_not_replace_that_of_a_member() {
+    let mut v = Victim::new();
+    v.node.trust_only_transport();
+    v.accept(MONITOR, 7910);
+    let impostor = v.accept_from(stranger(0), MONITOR, at(7910));
+    assert_eq!(v.closed_after(Duration::ZERO), []);
+    assert_eq!(v.closed_after(FRAME_TIMEOUT), [impostor]);
 }

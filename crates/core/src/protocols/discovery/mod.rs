@@ -430,6 +430,16 @@ impl Discovery {
     }
 }
 
+/// Returns whether a request of `src` gives a process another address than its known one.
+fn contradicts_known_address(src: Uuid, request: &Message, cx: &Cx<'_>) -> bool {
+    messages::payload(request).unwrap_or_default().iter().any(|data| {
+        let member = data.sender.as_ref().and_then(Address::uuid).unwrap_or(src);
+        let known = cx.group().addresses.physical(member);
+        let claimed = data.physical.as_ref().and_then(|at| at.socket_addr());
+        known.zip(claimed).is_some_and(|(a, b)| (a.ip(), a.port()) != (b.ip(), b.port()))
+    })
+}
+
 /// The kind of message that described a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
@@ -566,7 +576,11 @@ impl Protocol for Discovery {
         } else if self.role == Role::Leaving {
             cx.drop_from_peer(DropReason::NotConnected, Some(src));
         } else if matches!(header, Some(Header::Ping(h)) if h.kind == PingKind::Request) {
-            self.receive(src, &request.into(), cx);
+            let request = request.into();
+            if cx.group().has_untrusted_sockets && contradicts_known_address(src, &request, cx) {
+                return cx.drop_from_peer(DropReason::BadSender, Some(src));
+            }
+            self.receive(src, &request, cx);
         } else {
             // Responses must arrive through the transport, which checks their cluster name.
             cx.drop_from_peer(DropReason::Malformed, Some(src));

@@ -261,6 +261,10 @@ attributes! {
         /// Whether a connecting peer must present a trusted certificate. With NONE or WANT, any
         /// process can join. Default NONE, as in JGroups.
         tls_client_auth as "tls.client_auth": ClientAuth = ClientAuth::None,
+        /// The comma-separated DNS names and URIs, such as SPIFFE IDs, of which a peer's certificate
+        /// must have one as a subject alternative name. In `*.shop.test`, the asterisk matches one
+        /// label. Requires `tls.client_auth=NEED`. Default none: any name. Not in JGroups.
+        tls_allowed_names as "tls.allowed_names": Option<String> = None,
         /// The comma-separated TLS versions. TLSv1.2 and TLSv1.3 are supported, and others are
         /// ignored. Default none: TLSv1.3 only.
         tls_protocols as "tls.protocols": Option<String> = None,

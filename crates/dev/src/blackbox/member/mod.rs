@@ -93,7 +93,7 @@ pub(crate) fn main(setup: &str) -> Result<()> {
 
 async fn run(setup: Setup) -> Result<()> {
     let log = Rc::new(Log::open(&setup.log)?);
-    let builder = Channel::builder(config(&setup)?).name(&setup.name).lease(LEASE);
+    let builder = Channel::builder(config(&setup)?).insecure().name(&setup.name).lease(LEASE);
     let builder = match &setup.data_dir {
         Some(dir) => builder.voters(VOTERS as u32).data_dir(dir),
         None => builder.store_client(),

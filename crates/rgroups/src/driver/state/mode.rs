@@ -7,6 +7,7 @@ use crate::types::error::ConnectError;
 use rgroups_core::node::Port;
 use rgroups_core::protocols::state::{StateConfig, StateSockConfig};
 use rgroups_core::protocols::transport::TransportConfig;
+use rgroups_security::Service;
 use rgroups_security::stream::TlsContext;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -72,7 +73,7 @@ impl TransferMode {
             buffer: bytes(c.buffer_size.0),
             recv_buf: usize::try_from(c.recv_buf_size.0).unwrap_or(usize::MAX),
             idle_timeout,
-            tls: protection.tls(Port::Transport).cloned(),
+            tls: protection.tls(Port::Transport).map(|tls| tls.for_service(Service::State)),
         }))
     }
 }

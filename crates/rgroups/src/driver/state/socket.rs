@@ -12,6 +12,7 @@ use super::requester::ChunkQueue;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use bytes::Bytes;
+use rgroups_core::node::eviction_candidate;
 use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
 use rgroups_core::wire::address_codec::{decode_addr, encode_addr};
 use rgroups_core::wire::{Address as WireAddress, Reader};
@@ -83,24 +84,26 @@ impl Acceptor {
 
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
         // Oldest first. The thread that identifies a connection owns the second handle to it.
-        let mut unidentified: VecDeque<Weak<TcpStream>> = VecDeque::new();
+        let mut unidentified: VecDeque<(SocketAddr, Weak<TcpStream>)> = VecDeque::new();
         let mut next_warning = Instant::now();
         while !self.stopped.load(Ordering::Acquire) {
-            let accepted = listener.accept().and_then(|(s, _)| Ok((Arc::new(s.try_clone()?), s)));
-            let Ok((handle, stream)) = accepted else {
+            let accepted =
+                listener.accept().and_then(|(s, from)| Ok((Arc::new(s.try_clone()?), s, from)));
+            let Ok((handle, stream, from)) = accepted else {
                 // A failed connection must not end the loop.
                 thread::sleep(POLL_INTERVAL);
                 continue;
             };
             // JGroups takes an orderly close for the end of the state, so any other end is a reset.
             let _ = socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO));
-            unidentified.retain(|handle| handle.strong_count() > 0);
+            unidentified.retain(|(_, handle)| handle.strong_count() > 0);
             if unidentified.len() >= MAX_UNIDENTIFIED
-                && let Some(oldest) = unidentified.pop_front().and_then(|handle| handle.upgrade())
+                && let Some(index) =
+                    eviction_candidate(unidentified.iter().map(|(at, _)| (at.ip(), 1)))
+                && let Some((peer, oldest)) = unidentified.remove(index)
+                && let Some(oldest) = oldest.upgrade()
             {
-                if let Ok(peer) = oldest.peer_addr()
-                    && Instant::now() >= next_warning
-                {
+                if Instant::now() >= next_warning {
                     next_warning = Instant::now() + WARNING_INTERVAL;
                     tracing::warn!(
                         code = "RG0516",
@@ -112,7 +115,7 @@ impl Acceptor {
                 // be an orderly close. The peer may have closed the connection already.
                 let _ = oldest.shutdown(Shutdown::Read);
             }
-            unidentified.push_back(Arc::downgrade(&handle));
+            unidentified.push_back((from, Arc::downgrade(&handle)));
             let acceptor = Arc::clone(self);
             // If no thread can be started, the connection is closed.
             let _ = thread::Builder::new().spawn(move || {

@@ -8,8 +8,9 @@ use crate::{Availability, Directions, Inspection, MemberReport, PeerReport};
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, Result, TextEncoder};
 use rgroups_core::DropReason;
+use rgroups_security::stream::TlsContext;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 
 const VALID: &str = "the metric names and labels are valid and unique";
@@ -96,8 +97,20 @@ fn collect(
         membership(&scrape, shared, &report)?;
         traffic(&scrape, &report, &inspection)?;
         peers(&scrape, shared, &report)?;
+        certificate(&scrape, shared)?;
     }
     Ok(scrape.0)
+}
+
+fn certificate(scrape: &Scrape, shared: &Shared) -> Result<()> {
+    let Some(validity) = shared.services.get::<TlsContext>().and_then(|tls| tls.validity()) else {
+        return Ok(());
+    };
+    let expiry = validity.not_after.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let help = "Unix time at which this member's certificate chain expires.";
+    scrape.gauge("certificate_expiry_timestamp_seconds", help, expiry.as_secs_f64())?;
+    let is_overdue = validity.is_renewal_overdue(SystemTime::now());
+    scrape.gauge("certificate_renewal_overdue", "1 if the expiry is near or past.", is_overdue)
 }
 
 fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result<()> {

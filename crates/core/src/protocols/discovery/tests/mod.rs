@@ -543,3 +543,19 @@ fn first_member_on_hub_does_not_wait() {
     s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(None)));
     assert_eq!(found(&s), [(Purpose::Join, [].into())]);
 }
+
+#[test]
+fn untrusted_request_cannot_change_a_known_address() {
+    let mut s = member(1, Discovery::new(MpingConfig::default()));
+    s.stack.inner.group.has_untrusted_sockets = true;
+    for claimed in [at(2), at(9)] {
+        let cluster = Some(s.stack.group().cluster_name.clone());
+        let header = PingHeader { kind: PingKind::Request, cluster, initial: true };
+        let physical = Some(IpAddress::from(claimed));
+        let mut request =
+            message(wire::ProtId::MPING, header, &[PingData { physical, ..data(2, false, false) }]);
+        request.src = Some(id(2).into());
+        s.stack.receive(s.now, NetEvent::Discovery(request));
+        assert_eq!(s.stack.group().addresses.physical(id(2)), Some(at(2)));
+    }
+}

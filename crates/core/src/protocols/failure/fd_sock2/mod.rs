@@ -21,7 +21,8 @@
 //! While VERIFY_SUSPECT2 verifies a suspect, its ports are probed again. If it listens on none of
 //! them, verification ends without waiting for its timeout. A firewall can refuse connections on
 //! behalf of a live member, so this applies only if the port has accepted a connection before, from
-//! this member or from the accuser (decision 076).
+//! this member or from the accuser (decision 076). It never applies if the transport is
+//! authenticated and the monitor ports are not (decision 107).
 //!
 //! The same layer implements FD_SOCK, whose members announce their ports; see `announced`.
 
@@ -344,7 +345,9 @@ impl FdSock2 {
         let absent = search.absent
             && !self.is_proxied(search.member)
             && match search.purpose {
-                ScanPurpose::Verify => history == Some(PortHistory::Accepted),
+                ScanPurpose::Verify => {
+                    history == Some(PortHistory::Accepted) && !cx.group().has_untrusted_sockets
+                }
                 ScanPurpose::Watch | ScanPurpose::Coordinator => {
                     history != Some(PortHistory::Firewalled)
                 }

@@ -366,8 +366,9 @@ fn port_that_refuses_for_a_live_member_is_reported_once() {
 
 #[test]
 fn refusal_shortens_verification_only_after_a_connection() {
-    for was_connected in [false, true] {
+    for (was_connected, is_trusted) in [(false, true), (true, true), (true, false)] {
         let mut s = member(&[1, 2]);
+        s.stack.inner.group.has_untrusted_sockets = !is_trusted;
         if was_connected {
             let closed = StreamEvent::Closed { conn: connect(&mut s, 2), graceful: false };
             s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, closed));
@@ -377,7 +378,7 @@ fn refusal_shortens_verification_only_after_a_connection() {
         refuse_all(&mut s);
         let seen = s.above.lock().expect("lock is not poisoned");
         let is_refusal = |e: &Event| matches!(e, Event::Failure(FailureEvent::AllPortsRefused(_)));
-        assert_eq!(seen.iter().any(|(_, e)| is_refusal(e)), was_connected);
+        assert_eq!(seen.iter().any(|(_, e)| is_refusal(e)), was_connected && is_trusted);
     }
 }
 
