@@ -235,6 +235,8 @@ fn tls12_works_where_the_stack_file_asks_for_it() {
         let state = members[0].expect_line("^state 1 1000000");
         members[1].send_line(&format!("fetch {}", names[0]));
         members[1].expect_line(&format!("^{state}$"));
+        // JGroups accepts TLS 1.3 in spite of `tls.protocols`, so only the Rust member rejects it.
+        let _rust = members.into_iter().find(|member| member.name == "R");
         let default = world.member_with_xml("R2", 2, &xml.replace("tls.protocols='TLSv1.2'", ""));
         default.expect_line("^view 0 R2$");
         default.expect_any("common TLS version", TIMEOUT);

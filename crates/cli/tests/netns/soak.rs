@@ -202,7 +202,7 @@ fn services_survive_rolling_restarts_without_leaks() {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
-        let builder = Channel::builder(Config::udp())
+        let builder = Channel::builder(Config::udp().insecure())
             .name(format!("client{host}"))
             .metadata("client", "")
             .bind_addr([10, 77, 0, host as u8].into())
