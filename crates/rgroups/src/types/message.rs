@@ -20,9 +20,15 @@ pub struct Message {
     src: Option<Address>,
     flags: Flags,
     payload: Payload,
-    headers: Headers,
-    /// The [`Header::Foreign`] headers, if there are any.
-    java_headers: Option<Box<wire::Headers>>,
+    /// `None` if there are no headers, which keeps the ordinary message small and cheap to drop.
+    headers: Option<Box<AllHeaders>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct AllHeaders {
+    named: Headers,
+    /// Only [`Header::Foreign`] headers.
+    java: wire::Headers,
 }
 
 /// The content of a [`Message`].
@@ -85,8 +91,7 @@ impl Message {
             src: None,
             flags: Flags::empty(),
             payload: payload.into(),
-            headers: Headers::new(),
-            java_headers: None,
+            headers: None,
         }
     }
 
@@ -108,14 +113,19 @@ impl Message {
     /// Only byte payloads to rgroups members can have headers; sending any other message with
     /// headers fails with [`SendError::Encode`].
     #[must_use]
-    pub fn with_headers(self, headers: Headers) -> Self {
-        Self { headers, ..self }
+    pub fn with_headers(mut self, headers: Headers) -> Self {
+        if !headers.is_empty() || self.headers.is_some() {
+            self.headers.get_or_insert_default().named = headers;
+            self.headers.take_if(|all| all.named.is_empty() && all.java.is_empty());
+        }
+        self
     }
 
     /// Returns the headers.
     #[must_use]
     pub fn headers(&self) -> &Headers {
-        &self.headers
+        static EMPTY: Headers = Headers::new();
+        self.headers.as_ref().map_or(&EMPTY, |all| &all.named)
     }
 
     /// Sets a header of a [Java class](crate::streamable), replacing one with the same `id` (JGroups
@@ -127,14 +137,14 @@ impl Message {
     #[must_use]
     pub fn with_java_header(mut self, id: i16, magic: i16, bytes: impl Into<Bytes>) -> Self {
         let header = ForeignHeader { magic, bytes: bytes.into(), is_inferred: false };
-        self.java_headers.get_or_insert_default().put(ProtId(id), Header::Foreign(header.into()));
+        self.headers.get_or_insert_default().java.put(ProtId(id), Header::Foreign(header.into()));
         self
     }
 
     /// Returns the bytes of the Java header with `id` (JGroups `Message.getHeader`).
     #[must_use]
     pub fn java_header(&self, id: i16) -> Option<&Bytes> {
-        match self.java_headers.as_ref()?.get(ProtId(id))? {
+        match self.headers.as_ref()?.java.get(ProtId(id))? {
             Header::Foreign(header) => Some(&header.bytes),
             _ => None,
         }
@@ -215,10 +225,7 @@ impl Message {
     /// Returns the payload if this is a multicast of non-empty bytes that needs nothing else.
     #[inline]
     pub(crate) fn plain_payload_mut(&mut self) -> Option<&mut Bytes> {
-        let is_plain = self.dest.is_none()
-            && self.flags.is_empty()
-            && self.headers.is_empty()
-            && self.java_headers.is_none();
+        let is_plain = self.dest.is_none() && self.flags.is_empty() && self.headers.is_none();
         match &mut self.payload {
             Payload::Bytes(b) if is_plain && !b.is_empty() && !RouteFrame::has_magic(b) => Some(b),
             _ => None,
@@ -244,17 +251,20 @@ impl Message {
     /// Converts the message for sending. A received message is forwarded with this member as its
     /// sender.
     pub(crate) fn into_sent(mut self) -> Result<wire::Message, SendError> {
-        if let Some(headers) = &self.java_headers {
-            headers.check_foreign().map_err(|why| SendError::Encode { why: why.to_string() })?;
+        if let Some(headers) = &self.headers {
+            headers
+                .java
+                .check_foreign()
+                .map_err(|why| SendError::Encode { why: why.to_string() })?;
         }
-        if !self.headers.is_empty() {
+        if !self.headers().is_empty() {
             let (Payload::Bytes(_) | Payload::Empty, Some(body)) = (&self.payload, self.bytes())
             else {
                 return Err(SendError::Encode {
                     why: "only byte payloads can have headers".into(),
                 });
             };
-            let headers = self.headers.encode();
+            let headers = self.headers().encode();
             let frame = RouteFrame { route: RAW.key(), echo: true, headers: &headers, body };
             self.payload = Payload::Bytes(frame.to_bytes());
             return Ok(self.into_framed());
@@ -282,7 +292,7 @@ impl Message {
             src: self.src.map(|a| wire::Address::Uuid(a.0)),
             flags,
             hints: wire::Hints::empty(),
-            headers: self.java_headers.map(|headers| *headers).unwrap_or_default(),
+            headers: self.headers.map(|all| all.java).unwrap_or_default(),
             body: self.payload.into_body(),
         }
     }
@@ -291,14 +301,7 @@ impl Message {
     #[inline]
     pub(crate) fn received(src: Address, dest: Option<Address>, payload: Bytes) -> Self {
         let payload = Payload::Bytes(payload);
-        Self {
-            dest,
-            src: Some(src),
-            flags: Flags::empty(),
-            payload,
-            headers: Headers::new(),
-            java_headers: None,
-        }
+        Self { dest, src: Some(src), flags: Flags::empty(), payload, headers: None }
     }
 
     /// Converts a delivered message. The frame of a raw message with headers is removed.
@@ -311,15 +314,15 @@ impl Message {
             headers = decoded;
             m.body = Body::bytes(payload.slice_ref(frame.body));
         }
-        Self { headers, ..Self::from_wire(src, m) }
+        Self::from_wire(src, m).with_headers(headers)
     }
 
     pub(crate) fn from_wire(src: Address, m: wire::Message) -> Self {
         let dest = m.dest.as_ref().and_then(wire::Address::uuid).map(Address);
-        let mut java_headers: Option<Box<wire::Headers>> = None;
+        let mut headers: Option<Box<AllHeaders>> = None;
         for (id, header) in m.headers.iter() {
             if let Header::Foreign(_) = header {
-                java_headers.get_or_insert_default().put(id, header.clone());
+                headers.get_or_insert_default().java.put(id, header.clone());
             }
         }
         Self {
@@ -327,8 +330,7 @@ impl Message {
             src: Some(src),
             flags: m.flags,
             payload: Payload::from_body(src, m.body),
-            headers: Headers::new(),
-            java_headers,
+            headers,
         }
     }
 }
