@@ -328,3 +328,28 @@ pub fn fuzz(bytes: &[u8]) {
         let _ = decoder.finish();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each line has an encoding in hexadecimal, and its value in JSON. Together they cover every
+    /// variant and field, including those of openraft, whose upgrade could change the format.
+    fn check_vectors<T: Serialize + DeserializeOwned>(vectors: &str) {
+        assert!(!vectors.is_empty());
+        for line in vectors.lines() {
+            let (hex, json) = line.split_once(' ').expect("two columns");
+            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
+            let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            let value: T = decode(&bytes).unwrap_or_else(|| panic!("cannot decode {line}"));
+            assert_eq!(serde_json::to_string(&value).expect("valid JSON"), json);
+            assert_eq!(encode(&value), bytes, "{json}");
+        }
+    }
+
+    #[test]
+    fn frames_and_log_entries_match_their_vectors() {
+        check_vectors::<Frame>(include_str!("../testdata/frames.txt"));
+        check_vectors::<crate::state::Batch>(include_str!("../testdata/log-entries.txt"));
+    }
+}

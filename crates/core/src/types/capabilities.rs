@@ -165,6 +165,21 @@ mod tests {
     }
 
     #[test]
+    fn uuids_match_their_vectors() {
+        let vector = |bits: u64| Uuid::new(0x8001, 0x8000_0052_4700_0000 | bits);
+        assert_eq!(tagged(1, 0, 0x12_3456), vector(0x12_3456));
+        assert!(repairs_tails(vector(1)));
+        assert!(has_reference_digests(vector(2)));
+        assert!(flushes(vector(4)));
+        assert!(probes_indirectly(vector(16)));
+        assert!(synchronizes(vector(32)));
+        assert!(is_administrative(vector(64)));
+        assert!(has_store(vector(128)));
+        assert!(is_store_replica(vector(256)));
+        assert_eq!(observer(0), Uuid::new(0x7fff_ffff_ffff_8fff, 0x8000_0052_4780_0000));
+    }
+
+    #[test]
     fn jgroups_uuid_has_no_capabilities() {
         let version_4 = Uuid::new(0x1122_3344_5566_4778, VARIANT | TAG << TAG_SHIFT | 0xff);
         assert!(!is_rgroups(version_4));

@@ -139,6 +139,26 @@ mod tests {
     }
 
     #[test]
+    fn signature_matches_its_vector() {
+        let entries = Extension::of([("rgroups.protocol.600", "CUSTOM")]);
+        let has = |bits, name| {
+            protocols((tagged(1, 1, bits), entries.as_ref()))
+                .into_values()
+                .any(|other| other == name)
+        };
+        let names =
+            ["NAKACK4", "UNICAST4", "STABLE", "MFC", "UFC", "SEQUENCER", "FRAG2", "FD_ALL3"];
+        for (bit, name) in (11..).zip(names) {
+            assert!(has(1 << bit, name) && !has(!(1 << bit), name), "{name}");
+        }
+        assert!(has(0, "CUSTOM"));
+        assert!(compare("一", "言", 1024).is_some());
+        let shortened = "言".repeat(21) + "...22e254e0334ae9fd";
+        let expected = Extension::of([("rgroups.cluster", shortened.as_str())]);
+        assert_eq!(with_cluster(None, &"言".repeat(30)), expected);
+    }
+
+    #[test]
     fn cluster_names_with_the_same_header_are_distinguished() {
         let long = |last| format!("{}{last}", "言".repeat(100));
         for (a, b) in [("shop-\u{430}", "shop-0"), ("一", "言"), (&long('一'), &long('言'))] {

@@ -278,6 +278,40 @@ mod tests {
         MemberReport { history: (0..changes).map(change).collect(), ..MemberReport::default() }
     }
 
+    /// The fields of version 0.1. CBOR identifies them by the same names. `M` is an address.
+    const VECTOR: &str = r#"{
+        "version": "0.1.0", "uptime": {"secs": 1, "nanos": 2}, "protocols": ["UDP"],
+        "not_ready": ["stopped", "unresponsive", "shutting_down", "rejoining", "awaiting_state",
+            "no_quorum", "runtime_shut_down"],
+        "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
+            "target_voters": 5, "is_voter": true, "is_leader": false, "state_losses": 2, "bytes": 4,
+            "quota": 6, "term": 7, "log_index": 8, "pending_requests": 9, "locks_held": 10,
+            "locks_lost": 11},
+        "multicasts": {"sent": 1, "received": 2}, "unicasts": {"sent": 3, "received": 4},
+        "bytes": {"sent": 5, "received": 6}, "retransmit_requests": {"sent": 7, "received": 8},
+        "retransmissions": 9, "suspicions": 10, "blocked": {"secs": 3, "nanos": 4},
+        "unread_bytes": 11, "max_credit": 12, "names": {M: "A"},
+        "peers": [{"peer": M, "credit": 1, "is_blocking": true, "undelivered": 2,
+            "is_suspected": true}],
+        "history": [{"view": {"creator": M, "id": 1}, "unix_ms": 2, "size": 3, "merged_groups": 4,
+            "joined": [M], "removed": [[M, {"cause": "unknown"}], [M, {"cause": "left"}],
+                [M, {"cause": "suspected", "evidence": "e", "by": M}],
+                [M, {"cause": "excluded", "by": M}],
+                [M, {"cause": "evicted", "by": M, "reason": "r"}]]}]
+    }"#;
+
+    #[test]
+    fn every_field_of_the_vector_is_preserved() {
+        let json = VECTOR.replace('M', "\"00000000-0000-0000-0000-000000000007\"");
+        let report: MemberReport = serde_json::from_str(&json).unwrap();
+        let decoded = MemberReport::decode(&report.encode(10_000).unwrap()).unwrap();
+        let actual = serde_json::to_value(decoded).unwrap();
+        let expected: serde_json::Map<_, _> = serde_json::from_str(&json).unwrap();
+        for (field, value) in expected {
+            assert_eq!(actual[&field], value, "{field}");
+        }
+    }
+
     #[test]
     fn unknown_fields_and_reasons_are_tolerated() {
         let decoded = MemberReport::decode(b"\xa3\x67version\x619\x61x\x01\x69not_ready\x81\x61y");

@@ -295,3 +295,22 @@ fn datagram_of_another_service_fails_authentication() {
     b.receive(ms(1), [diagnostics.seal(ms(1), false, "keys".into())]);
     assert_eq!(b.rejected, [Rejection::Forged]);
 }
+
+#[test]
+fn control_messages_match_their_vectors() {
+    use super::packet::Control;
+    let to = *b"0123456789abcdef";
+    for (control, vector) in [
+        (
+            Control::Challenge { to, age_us: 258 },
+            b"\x000123456789abcdef\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0",
+        ),
+        (
+            Control::Response { to, challenge: 1, floors: [2, 3, 4] },
+            b"\x010123456789abcdef\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04",
+        ),
+    ] {
+        assert_eq!(control.encode(), vector);
+        assert_eq!(Control::decode(vector).unwrap().encode(), vector);
+    }
+}

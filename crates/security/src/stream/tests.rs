@@ -375,3 +375,11 @@ fn public_key_matches_an_independent_implementation() {
     assert!(cluster_key::find(&keys, &Service::Transport.label(), &public_key).is_some());
     assert!(cluster_key::find(&keys, &Service::State.label(), &public_key).is_none());
 }
+
+#[test]
+fn key_proof_matches_an_independent_implementation() {
+    let keys = crate::Keyring::from(key(1)).snapshot();
+    let record = super::proofs::KeyProofs::new(keys, Side::Server, [2; 32], key(1)).record();
+    let hex: String = record.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, "0100002056c07f9dfa9a7b2cba37f38d32c356e5519dbf08f3b62cfe028dd4e0b51806a2");
+}

@@ -413,3 +413,45 @@ fn value_of(body: &Body) -> Option<Value> {
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_match_their_vectors() {
+        let invocation = Invocation::Bytes { method: "m".into(), args: "a".into() };
+        let remaining = Duration::from_millis(5);
+        for (headers, vector) in [
+            (&b""[..], &b"\x01\x01\x05\x01\x00\x01ma"[..]),
+            (b"h", b"\x81\x01\x05\x00\x00\x00\x01h\x01\x00\x01ma"),
+        ] {
+            let body = write_request(&invocation, headers, PayloadFormat::Rgroups, remaining);
+            assert_eq!(body, Body::bytes(vector));
+            let request = read_rgroups_request(&vector.into(), Decoders::default()).unwrap();
+            assert_eq!(request.invocation, invocation);
+            assert_eq!((request.remaining, &request.headers[..]), (Some(remaining), headers));
+        }
+    }
+
+    #[test]
+    fn responses_match_their_vectors() {
+        use CallAnswer::{Done, Failed, NoSuchMethod};
+        for (answer, vector) in [
+            (Done(Reply::Bytes("r".into())), &b"\x01r"[..]),
+            (Done(Reply::Value(Value::Null)), b"\x02\x00"),
+            (Failed(Failure::Error { class: None, message: "e".into() }), b"\x00\x00\x01\x00\x01e"),
+            (NoSuchMethod, b"\x01"),
+            (Failed(Failure::Overloaded), b"\x02"),
+            (Failed(Failure::Unreadable), b"\x03"),
+            (Failed(Failure::CoveredByState), b"\x04"),
+            (Failed(Failure::MissingFromState), b"\x05"),
+            (Failed(Failure::ShuttingDown), b"\x06"),
+            (Failed(Failure::Typed("t".into())), b"\x07t"),
+        ] {
+            let (kind, body) = write_response(&answer, PayloadFormat::Rgroups);
+            assert_eq!(body, Body::bytes(vector));
+            assert_eq!(read_response(PayloadFormat::Rgroups, kind, &body), Some(answer));
+        }
+    }
+}

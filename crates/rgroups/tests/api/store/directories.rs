@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
 /// A temporary directory, which is removed when it is dropped.
-struct Directory(PathBuf);
+pub(super) struct Directory(pub(super) PathBuf);
 
 impl Directory {
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("rgroups-{name}-{}", std::process::id()));
         std::fs::create_dir(&path).expect("the directory is new");
         Self(path)
@@ -32,7 +32,7 @@ impl Drop for Directory {
 }
 
 /// Starts a sole voter on a network of its own.
-async fn open(path: &Path, cluster: &str) -> Result<Channel, ConnectError> {
+pub(super) async fn open(path: &Path, cluster: &str) -> Result<Channel, ConnectError> {
     let builder = Channel::builder(config(Kind::InProcess)).voters(1).data_dir(path);
     timeout(TIMEOUT, builder.join(cluster)).await.expect("the join ends")
 }

@@ -5,6 +5,7 @@ mod faults;
 mod founding;
 mod maps;
 mod recovery;
+mod upgrades;
 mod voters;
 mod watches;
 
