@@ -307,7 +307,8 @@ pub enum AppEvent {
         /// The number of messages.
         count: u64,
     },
-    /// A reliable message was dropped by a layer or lost with a sequencer, and is not retransmitted.
+    /// A reliable message was dropped by a layer, purged by its sender or lost with a sequencer, and
+    /// is not retransmitted.
     Dropped {
         /// Its sender.
         from: Uuid,

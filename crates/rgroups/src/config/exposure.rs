@@ -1,6 +1,6 @@
 //! Keeps a member without authentication off the network, unless its user asks for that (decision 106).
 
-use super::Config;
+use super::{Config, presets};
 use crate::net::bind::{self, BindChoice, BindOrigin, IpVersion};
 use crate::security::Keyring;
 use crate::types::error::{ConfigError, ConnectError};
@@ -11,9 +11,6 @@ use std::ffi::OsString;
 
 const KEY_FILE_VARIABLE: &str = "RGROUPS_KEY_FILE";
 const INSECURE_VARIABLE: &str = "RGROUPS_INSECURE";
-
-/// The bind rules that the preset `udp.xml` takes from JGroups. They are no choice of the user.
-const PRESET_RULES: &str = "match-interface:eth2,match-interface:eth0,site_local,loopback";
 
 /// Where a member may listen if it has neither a cluster key nor mutual TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +74,7 @@ impl Config {
         let choose = |rules| {
             bind::choose_bind_addr(rules, version).map_err(|e| super::no_address("bind_addr", e))
         };
-        let choice = choose(requested.filter(|rules| *rules != PRESET_RULES))?;
+        let choice = choose(requested.filter(|rules| !presets::is_default_bind_addr(rules)))?;
         let setting = if choice.origin == BindOrigin::Default {
             match self.remote_discovery() {
                 Some(setting) => setting,

@@ -29,13 +29,10 @@ impl<'a> Files<'a> {
         Self { session, properties, referenced: BTreeSet::new(), open: Vec::new() }
     }
 
-    /// Returns the protocol elements of a file or preset.
-    pub(super) fn read_named(&mut self, name: &str) -> Option<Vec<Element>> {
+    /// Adds a file or preset to the sources, and returns its index.
+    pub(super) fn open_named(&mut self, name: &str) -> Option<usize> {
         match find(name, None) {
-            Ok(source) => {
-                let source = self.session.add(source);
-                self.source(source)
-            }
+            Ok(source) => Some(self.session.add(source)),
             Err(why) => {
                 let finding = self.session.report(
                     crate::types::config_report::Severity::Error,

@@ -98,10 +98,13 @@ impl ConfigLoader {
     ///
     /// Returns [`ConfigError::File`] with all problems found.
     pub fn load(&self, name: &str) -> Result<Config, ConfigError> {
-        let config = self.build(|files| files.read_named(name))?;
-        let path = Path::new(name);
-        let is_preset = !path.exists() || path.is_dir();
-        Ok(if is_preset { config } else { config.insecure() })
+        let mut is_file = false;
+        let config = self.build(|files| {
+            let source = files.open_named(name)?;
+            is_file = files.session.sources[source].folder.is_some();
+            files.source(source)
+        })?;
+        Ok(if is_file { config.insecure() } else { config })
     }
 
     /// Like [`ConfigLoader::load`], but takes a path.
@@ -151,7 +154,8 @@ impl ConfigLoader {
     /// Returns the elements of a file or preset, with includes expanded.
     pub(super) fn elements(&self, name: &str) -> Result<(Session, Vec<Element>), ConfigError> {
         let mut session = Session::default();
-        let elements = Files::new(&mut session, &self.properties).read_named(name);
+        let mut files = Files::new(&mut session, &self.properties);
+        let elements = files.open_named(name).and_then(|source| files.source(source));
         let has_errors = session.findings().iter().any(|f| f.severity() == Severity::Error);
         match elements {
             Some(elements) if !has_errors => Ok((session, elements)),

@@ -37,3 +37,9 @@ pub(super) fn text(name: &str) -> Option<(&'static str, &'static str)> {
     let wanted = |p: &&(&str, &str, &str)| p.0 == name || p.0.strip_suffix(".xml") == Some(name);
     PRESETS.iter().find(wanted).map(|(name, text, _)| (*name, *text))
 }
+
+/// Returns whether a preset uses `rules` if the user gives no bind address.
+pub(super) fn is_default_bind_addr(rules: &str) -> bool {
+    let default = format!("RGROUPS_BIND_ADDR:{rules}}}");
+    text("udp-default").is_some_and(|(_, xml)| xml.contains(&default))
+}

@@ -13,6 +13,8 @@ use std::io;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 const WAKER: Token = Token(0);
@@ -23,6 +25,12 @@ const TCP: Token = Token(2);
 const MAX_REQUESTS_PER_SECOND: u32 = 50;
 /// Timeout for a TCP client to send its request, and again to read the response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of TCP connections that are served at once.
+const MAX_CONNECTIONS: usize = 32;
+/// Maximum number of those connections from one IP address.
+const MAX_CONNECTIONS_PER_SOURCE: usize = 8;
+/// How long a failed connection still counts, which bounds the rate of failed TLS handshakes.
+const FAILURE_PENALTY: Duration = Duration::from_millis(250);
 
 /// The handler's bound sockets.
 #[derive(Debug)]
@@ -31,7 +39,6 @@ pub(super) struct Sockets {
     group: Option<MulticastSockets>,
     listener: Option<TcpListener>,
     allowed_clients: AllowedClients,
-    rate_limiter: RateLimiter,
     /// The offset of the text in a request, in bytes.
     text_offset: usize,
     /// The TLS settings of the cluster key, if the member has one.
@@ -99,7 +106,6 @@ impl Sockets {
             .map_err(io::Error::other)?,
             tls: tls.map(|tls| tls.for_service(Service::Diagnostics)),
             text_offset: if plan.passcode.is_some() { AUTHENTICATION_LEN } else { 0 },
-            rate_limiter: RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND },
         };
         let registry = sockets.poll.registry();
         if let Some(g) = &mut sockets.group {
@@ -117,18 +123,34 @@ impl Sockets {
     }
 
     /// Serves requests until `stop` is set.
-    pub(super) fn serve(&mut self, stop: &AtomicBool, respond: impl Fn(&[u8]) -> Option<String>) {
+    pub(super) fn serve(
+        &mut self,
+        stop: &AtomicBool,
+        respond: impl Fn(&[u8]) -> Option<String> + Sync,
+    ) {
+        let limiter =
+            Mutex::new(RateLimiter { since: Instant::now(), left: MAX_REQUESTS_PER_SECOND });
+        let respond = |request: &[u8]| {
+            let is_allowed = limiter.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if is_allowed { respond(request) } else { None }
+        };
         let mut events = Events::with_capacity(8);
-        while !stop.load(Ordering::Acquire) {
-            if let Err(e) = self.poll.poll(&mut events, None)
-                && e.kind() != ErrorKind::Interrupted
-            {
-                tracing::warn!(code = "RG0203", "diagnostics handler stopped: poll failed: {e}");
-                return;
+        thread::scope(|scope| {
+            let mut clients = Vec::new();
+            while !stop.load(Ordering::Acquire) {
+                if let Err(e) = self.poll.poll(&mut events, None)
+                    && e.kind() != ErrorKind::Interrupted
+                {
+                    tracing::warn!(
+                        code = "RG0203",
+                        "diagnostics handler stopped: poll failed: {e}"
+                    );
+                    return;
+                }
+                self.datagrams(stop, &respond);
+                self.connections(stop, &respond, scope, &mut clients);
             }
-            self.datagrams(stop, &respond);
-            self.connections(stop, &respond);
-        }
+        });
     }
 
     fn datagrams(&mut self, stop: &AtomicBool, respond: &impl Fn(&[u8]) -> Option<String>) {
@@ -146,7 +168,6 @@ impl Sockets {
                 for (from, request) in self.sealed.open(from, &buffer[..n], send_to) {
                     if let Ok(request) = request
                         && self.allowed_clients.allow(from.ip())
-                        && self.rate_limiter.take()
                         && let Some(text) = respond(&request)
                     {
                         send_to(&self.sealed.seal(text.as_bytes()), from);
@@ -156,7 +177,14 @@ impl Sockets {
         }
     }
 
-    fn connections(&mut self, stop: &AtomicBool, respond: &impl Fn(&[u8]) -> Option<String>) {
+    /// Serves each new connection on its own thread, so that a silent client delays no other.
+    fn connections<'scope>(
+        &self,
+        stop: &AtomicBool,
+        respond: &'scope (impl Fn(&[u8]) -> Option<String> + Sync),
+        scope: &'scope Scope<'scope, '_>,
+        clients: &mut Vec<(IpAddr, ScopedJoinHandle<'scope, ()>)>,
+    ) {
         let Some(listener) = &self.listener else { return };
         while !stop.load(Ordering::Acquire) {
             let (stream, from) = match listener.accept() {
@@ -164,10 +192,23 @@ impl Sockets {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return,
             };
-            if self.allowed_clients.allow(from.ip()) && self.rate_limiter.take() {
-                // A slow or disconnected client gets no response.
-                let _ =
-                    serve_connection(stream.into(), self.tls.as_ref(), self.text_offset, respond);
+            clients.retain(|(_, thread)| !thread.is_finished());
+            let of_source = clients.iter().filter(|(ip, _)| *ip == from.ip()).count();
+            if !self.allowed_clients.allow(from.ip())
+                || of_source >= MAX_CONNECTIONS_PER_SOURCE
+                || clients.len() >= MAX_CONNECTIONS
+            {
+                continue;
+            }
+            let (tls, text_offset) = (self.tls.clone(), self.text_offset);
+            let serve = move || {
+                if serve_connection(stream.into(), tls.as_ref(), text_offset, respond).is_err() {
+                    thread::sleep(FAILURE_PENALTY);
+                }
+            };
+            // Without a thread, the connection is closed like one that exceeds the limit.
+            if let Ok(thread) = thread::Builder::new().spawn_scoped(scope, serve) {
+                clients.push((from.ip(), thread));
             }
         }
     }
@@ -345,6 +386,36 @@ mod tests {
         assert!(matches!(clients(None), AllowedClients::OnThisHost(_)));
         assert!(clients(None).allow(local) && !clients(None).allow(other));
         assert!(clients(Some("passcode".into())).allow(other));
+    }
+
+    /// Only Linux routes all of 127.0.0.0/8 by default.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn silent_connections_of_one_host_do_not_delay_another() {
+        let plan =
+            DiagConfig { enable_udp: false, enable_tcp: true, port: 0, ..Default::default() };
+        let mut sockets = Sockets::open(&plan, Ipv4Addr::LOCALHOST.into(), None, false).unwrap();
+        let server = sockets.listener.as_ref().unwrap().local_addr().unwrap();
+        let mut silent = Vec::new();
+        for _ in 0..100 {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
+            socket.connect(&server.into()).unwrap();
+            silent.push(socket);
+        }
+        let mut client = TcpStream::connect(server).unwrap();
+        client.write_all(b"keys\n").unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+
+        let (stop, waker) = (AtomicBool::new(false), sockets.waker().unwrap());
+        let response = thread::scope(|scope| {
+            scope.spawn(|| sockets.serve(&stop, |_| Some("response".to_owned())));
+            let response = io::read_to_string(client);
+            stop.store(true, Ordering::Release);
+            waker.wake().unwrap();
+            response
+        });
+        assert_eq!(response.unwrap(), "response");
     }
 
     #[test]

@@ -28,8 +28,8 @@ pub enum Gap {
         /// The number of dropped messages.
         count: u64,
     },
-    /// A protocol layer dropped a message, or a failed sequencer lost it. It may have been for this
-    /// subscription.
+    /// A protocol layer dropped a message, a failed sequencer lost it, or its sender purged it while
+    /// this member was not in its view (NAKACK4). It may have been for this subscription.
     #[error("a message of {} may be missing: a protocol layer dropped it", Named(*from))]
     Dropped {
         /// Its sender.

@@ -19,7 +19,6 @@ use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
 use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
-use crate::wire::foreign::{Decoders, Unreadable};
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags};
 use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, wire};
@@ -44,10 +43,6 @@ pub(super) type StreamKind = (bool, bool);
 /// All messages in reassembly.
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
-    /// The decoders for messages that were fragmented in their encoded form.
-    pub(super) decoders: Decoders,
-    /// Why the last such message did not decode. The caller of [`Assembler::add`] reports it.
-    pub(super) unreadable: Option<Unreadable>,
     senders: BTreeMap<Uuid, Sender>,
     /// The last serial assigned. A serial identifies a message locally, until it is consumed.
     next_serial: u32,
@@ -195,15 +190,16 @@ struct Assembly {
 
 impl Assembler {
     /// Adds a fragment, and returns the message that it completes, if any. `original` is the
-    /// unfragmented message if this member sent it. The caller frees a dropped fragment's credit.
+    /// unfragmented message if this member sent it. `decode` reads a message that was fragmented in
+    /// its encoded form. The caller frees a dropped fragment's credit.
     pub(super) fn add(
         &mut self,
-        src: Uuid,
-        class: StreamKind,
+        (src, class): (Uuid, StreamKind),
         f: FragHeader,
         mut m: Message,
         original: Option<&wire::Message>,
         now: Time,
+        decode: impl FnOnce(Option<i16>, Bytes) -> Option<wire::Message>,
     ) -> Result<Option<Message>, DropReason> {
         let receipt = Consumed::one(src, m.receipt);
         let part = match &m.body {
@@ -303,10 +299,6 @@ impl Assembler {
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
         let first_seqno = assembly.first_seqno;
-        let decode = |type_id, bytes| {
-            let decoded = wire::Message::decode_nested(type_id, bytes, self.decoders);
-            decoded.map_err(|unreadable| self.unreadable = Some(unreadable)).ok()
-        };
         match assembly.finish(f, original, decode) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));

@@ -147,17 +147,17 @@ impl Frag2 {
             // does not complete a message, its sequence number is reported to the layers above as
             // skipped.
             let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
-            self.assembler.decoders = cx.group().decoders;
-            let outcome = self.assembler.add(src, class, f, m, original, cx.now);
+            let outcome =
+                self.assembler.add((src, class), f, m, original, cx.now, |type_id, bytes| {
+                    let decoded = wire::Message::decode_nested(type_id, bytes, cx.group().decoders);
+                    decoded.map_err(|unreadable| cx.report_unreadable(unreadable)).ok()
+                });
             if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Ok(Some(_)))) {
                 cx.raise(Dir::Up, Event::skipped(of, seqno));
             }
             match outcome {
                 Ok(None) => {}
                 Err(why) => {
-                    if let Some(unreadable) = self.assembler.unreadable.take() {
-                        cx.report_unreadable(unreadable);
-                    }
                     cx.drop_from_peer(why, Some(src));
                     add(&mut self.assembler.freed, credit);
                 }

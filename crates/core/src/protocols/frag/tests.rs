@@ -295,7 +295,7 @@ fn an_announced_size_costs_no_memory() {
         original_type: 0,
     };
     let m = Message::from(wire::Message::multicast(Body::bytes(pattern(60_000))));
-    let _ = a.add(id(2), (true, false), h, m, None, crate::Time::ZERO);
+    let _ = a.add((id(2), (true, false)), h, m, None, crate::Time::ZERO, |_, _| None);
     assert_eq!(a.bytes(), 60_000);
 }
 
@@ -409,7 +409,10 @@ fn interleaved_messages_do_not_block_each_other() {
             let f = FragHeader { id, frag, total: 3, needs_deserialization, original_type };
             let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
             m.receipt = receipt;
-            let _ = a.add(rgroups_uuid(1), (false, false), f, m, None, crate::Time::ZERO);
+            let _ =
+                a.add((rgroups_uuid(1), (false, false)), f, m, None, crate::Time::ZERO, |_, _| {
+                    None
+                });
         }
     }
     assert_eq!(a.freed.iter().map(|c| c.bytes).sum::<u64>(), 400);
@@ -426,7 +429,7 @@ fn credit_is_withheld_behind_an_unconsumed_message() {
         let mut m = Message::from(wire::Message::multicast(Body::bytes(pattern(100))));
         m.receipt = receipt;
         if let Ok(Some(whole)) =
-            a.add(rgroups_uuid(1), (false, false), f, m, None, crate::Time::ZERO)
+            a.add((rgroups_uuid(1), (false, false)), f, m, None, crate::Time::ZERO, |_, _| None)
         {
             serial = whole.receipt.reassembled;
         }

@@ -503,8 +503,7 @@ impl StateTransfer {
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
         if let Fetch::Fetching(fetching) = &mut self.fetch {
             fetching.held.ordered_again(author, seqno);
-        } else if self.counters.states_received > 0 && !self.state_filter.applied.has(author, seqno)
-        {
+        } else if self.state_filter.has_state && !self.state_filter.applied.has(author, seqno) {
             report_missing(author, 1, cx);
         }
     }
@@ -514,7 +513,7 @@ impl StateTransfer {
     pub(super) fn missed_fragments(&mut self, author: Uuid, last: (Uuid, i64), cx: &mut Cx<'_>) {
         if let Fetch::Fetching(fetching) = &mut self.fetch {
             fetching.held.missed_fragments(author, last);
-        } else if self.counters.states_received > 0 && !self.state_filter.covers(last) {
+        } else if self.state_filter.has_state && !self.state_filter.covers(last) {
             report_missing(author, 1, cx);
         }
     }

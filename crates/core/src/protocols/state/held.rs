@@ -121,6 +121,8 @@ impl FetchBuffer {
 /// state contains.
 #[derive(Debug, Default)]
 pub(super) struct FetchedStateFilter {
+    /// Whether a state has been fetched.
+    pub(super) has_state: bool,
     /// The highest seqno in the state, for each sender whose messages are still filtered.
     highest_in_state: BTreeMap<Uuid, i64>,
     /// Senders from which a regular message beyond the state arrived in this turn.
@@ -144,6 +146,7 @@ pub(super) struct Filtered {
 impl FetchedStateFilter {
     /// Records the contents of a newly fetched state.
     pub(super) fn set(&mut self, state: Contents) {
+        self.has_state = true;
         self.caught_up_senders.clear();
         self.highest_in_state = state.senders().collect();
         self.contents.replace(state);

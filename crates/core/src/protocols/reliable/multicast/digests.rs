@@ -14,8 +14,8 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::wire::{self, Extension, SeqnoPair};
 use crate::{
-    AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, PeerChange,
-    StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
+    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent,
+    PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
 
@@ -133,6 +133,8 @@ impl ReliableMulticast {
     /// they have already been delivered up to `last`.
     pub(super) fn skip_to(&mut self, sender: Uuid, last: i64, cx: &mut Cx<'_>) {
         if self.senders.get(&sender).is_some_and(|s| last.wrapping_sub(s.window.delivered()) > 0) {
+            // The merged view, which reports a gap too, may arrive after the next messages.
+            cx.notify_app(AppEvent::Dropped { from: sender });
             self.set_window(sender, SeqnoPair { delivered: last, received: last }, cx);
             let mut released = Batch::new(sender, true, false);
             self.receive(&mut released, cx);

@@ -499,3 +499,19 @@ fn jgroups_joiner_gets_placeholders_for_purged_messages() {
         });
     }
 }
+
+/// A member that was excluded without noticing can get this notice before the merged view.
+#[test]
+fn purged_messages_are_reported_before_later_ones_are_delivered() {
+    let mut b = new_member(2, &[1, 2], config());
+    b.arrive(1, msg(1));
+    b.arrive(1, msg(5));
+    consume_all(&mut b);
+    for _ in 0..2 {
+        let notice = wire::Extension::MulticastsPurged { last: 4 };
+        b.arrive(1, wire::Message::of_extension(id(2), notice));
+    }
+    b.arrive(1, msg(5));
+    let events = b.app_events();
+    assert!(matches!(events[..], [AppEvent::Dropped { .. }, AppEvent::Deliver(_)]), "{events:?}");
+}
