@@ -100,7 +100,10 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
     let mut loader = ConfigLoader::new();
     for d in &stack.define {
         let Some((name, value)) = d.split_once('=').filter(|(name, _)| !name.is_empty()) else {
-            return Err(Failure::usage(format!("-D {d:?} is not of the form NAME=VALUE"))
+            // The rest is not shown, because it may be a password.
+            let name = d.split(|c: char| !c.is_alphanumeric() && !"._".contains(c)).next();
+            let name = name.unwrap_or_default();
+            return Err(Failure::usage(format!("-D {name:?} is not of the form NAME=VALUE"))
                 .hint("for example: -D MFC.max_credits=2M or -D jgroups.bind_addr=loopback"));
         };
         let is_protocol_name =

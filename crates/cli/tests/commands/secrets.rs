@@ -40,11 +40,20 @@ fn configuration_errors_show_no_password() {
         ("JDBC_PING2 join_wait='postgres://u:S3CRET@db/a'", "RG0102"),
         ("AZURE_PING storage_access_key='S3CRET' other='S3CRET'", "AZURE_PING"),
         ("KUBE_PING clientKeyPassword='S3CRET'", "RG0114"),
+        ("JDBC_PING2 connection_password='a<S3CRET'", "&lt;"),
+        ("TCPPING port_range='x' <!-- S3CRET -->", "RG0102"),
         ("TCPPING unknown='a S3CRET'", "RG0101"),
     ] {
         fs::write(&file, format!("<config><TCP/><{element}/></config>")).unwrap();
         let text = format!("{:?}", run(&["view", "shop", "-c", &file]));
         assert!(text.contains(expected) && !text.contains("S3CRET"), "{text}");
+    }
+    let pem = "-----BEGIN PRIVATE KEY-----\nS3CRET\n-----END PRIVATE KEY-----";
+    for setting in [&format!("-DTCP.tls.keystore_path={pem}"), "-DTCP.tls.keystore_password:S3CRET"] {
+        for command in ["show", "explain"] {
+            let text = format!("{:?}", run(&["config", command, "-c", "tcp", setting]));
+            assert!(text.contains("keystore_pa") && !text.contains("S3CRET"), "{text}");
+        }
     }
     assert!(!run(&["view", "shop", "postgres://u:S3CRET@db/a"]).stderr.contains("S3CRET"));
 }

@@ -51,12 +51,17 @@ impl AttrValue for Secret {
 /// The length of a cluster key in Base64, without its padding.
 const KEY_DIGITS: usize = 43;
 
-/// Replaces cluster keys, and URLs that may have credentials, by as many asterisks.
+/// Replaces cluster keys, private keys, and URLs that may have credentials, by as many asterisks.
 ///
 /// This is for input that an error must quote, such as a path, where a secret may have been
 /// supplied by mistake.
 #[must_use]
 pub fn mask(text: &str) -> String {
+    if let (Some(start), Some(end)) = (text.find("-----BEGIN"), text.rfind("PRIVATE KEY-----"))
+        && let Some(pem) = text.get(start..end)
+    {
+        return mask(&text[..start]) + &pem.replace(|c| c != '\n', "*") + &mask(&text[end..]);
+    }
     let mut masked = String::with_capacity(text.len());
     for piece in text.split_inclusive(char::is_whitespace) {
         let word = piece.trim_end();

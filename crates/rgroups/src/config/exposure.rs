@@ -74,6 +74,20 @@ impl Config {
         let choose = |rules| {
             bind::choose_bind_addr(rules, version).map_err(|e| super::no_address("bind_addr", e))
         };
+        let diag = &self.plan.diag;
+        if diag.enabled {
+            if let Some(rules) = &diag.bind_addr
+                && !choose(Some(rules.as_str()))?.ip.is_loopback()
+            {
+                return Err(ConfigError::Unprotected { setting: "diag.bind_addr".into() }.into());
+            }
+            let is_named = |name: &str| diag.bind_interfaces.split(',').any(|n| n.trim() == name);
+            let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+            if interfaces.iter().any(|i| !i.is_loopback() && is_named(&i.name)) {
+                let setting = "diag.bind_interfaces".into();
+                return Err(ConfigError::Unprotected { setting }.into());
+            }
+        }
         let choice = choose(requested.filter(|rules| !presets::is_default_bind_addr(rules)))?;
         let setting = if choice.origin == BindOrigin::Default {
             match self.remote_discovery() {
@@ -138,7 +152,9 @@ mod tests {
     #[test]
     fn network_needs_a_key_mutual_tls_or_consent() {
         let seeded = |seed: &str| Config::tcp([seed.parse().unwrap()]);
+        let diagnostics = Config::tcp([]).set("TCP", "diag.enabled", "true").unwrap();
         for (config, setting) in [
+            (diagnostics.set("TCP", "diag.bind_addr", "192.0.2.2").unwrap(), "diag.bind_addr"),
             (seeded("192.0.2.1:7800"), "192.0.2.1"),
             (seeded("node1:7800"), "node1"),
             (Config::discovery("dns://orders").unwrap(), "DNS_PING"),

@@ -107,6 +107,12 @@ fn masked(text: &str, definition: bool, faulty: Range<usize>) -> String {
     for value in secret_value.captures_iter(text).filter_map(|found| found.get(1)) {
         is_hidden[value.range()].fill(true);
     }
+    // A comment may hold an earlier password.
+    for (start, opening) in text.match_indices("<!--") {
+        let body = start + opening.len();
+        let length = text[body..].find("-->").unwrap_or(0);
+        is_hidden[body..body + length].fill(true);
+    }
     let mut result = String::new();
     for ((offset, _), c) in text.char_indices().zip(secret::mask(text).chars()) {
         result.push(if is_hidden[offset] && !matches!(c, '\n' | '"') { '*' } else { c });
@@ -118,6 +124,12 @@ fn masked(text: &str, definition: bool, faulty: Range<usize>) -> String {
 pub(super) fn quotable(attribute: &str, value: &str) -> String {
     let definition = masked(&format!("{attribute}={value}"), true, 0..usize::MAX);
     definition.chars().skip(attribute.chars().count() + 1).collect()
+}
+
+/// Returns the value of an attribute for display. A key may be given where its path belongs.
+pub(super) fn displayable(attribute: &str, value: Option<String>) -> String {
+    let value = value.unwrap_or_default();
+    if attribute.contains("store_") { secret::mask(&value) } else { value }
 }
 
 impl Session {

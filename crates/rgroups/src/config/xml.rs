@@ -327,7 +327,18 @@ impl<'a> Reader<'a> {
                     dropped = true;
                     text.extend(chars.next().map(|(_, c)| c));
                 }
-                '<' => break,
+                '<' => {
+                    // A tag has whitespace before its first quote. Anything else is the rest of the
+                    // value, which may be a password and must not be reported as an element.
+                    let rest = self.text[inside + i..].split_once(quote).map(|(rest, _)| rest);
+                    let Some(rest) = rest.filter(|rest| !rest.contains(char::is_whitespace)) else {
+                        break;
+                    };
+                    self.pos = inside + i + rest.len() + 1;
+                    let message = format!("the value of {} contains '<'", name.text);
+                    self.session.error("RG0106", name.at, message).label = "write it as &lt;".into();
+                    return None;
+                }
                 c if c == quote => {
                     let end = inside + i;
                     let raw = &self.text[inside..end];

@@ -284,6 +284,8 @@ impl MulticastSockets {
             return Err(io::Error::other(why));
         }
         let any: IpAddr = match group.ip() {
+            // This socket accepts requests too.
+            _ if local_ip.is_loopback() && interfaces.iter().all(Interface::is_loopback) => local_ip,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };

@@ -283,7 +283,7 @@ mod with_certificates {
             Pair::connect(&peer, &member).assert_works();
             Pair::connect(&member, &peer).assert_works();
         }
-        let names = ["blog.test", "*.test", "pods.test", "a.b.pods.test", "spiffe://test/shop"];
+        let names = ["blog.test", "*.test", "pods.test", ".pods.test", "a.b.pods.test", "spiffe://test/shop"];
         for name in names.map(dns).into_iter().chain([uri("spiffe://test/shop/a"), None]) {
             let peer = context(&issue("peer.pem", name.clone()), &truststore);
             let [_, as_server] = details(&Pair::connect(&peer, &member));

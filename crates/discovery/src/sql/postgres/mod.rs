@@ -43,6 +43,10 @@ pub(super) async fn connect(
             options.ssl_mode(PgSslMode::VerifyFull).ssl_root_cert_from_pem(Vec::new())
         }
         _ if is_system => return Err("sslrootcert=system requires sslmode=verify-full".into()),
+        // These modes fall back to plain text, which would defeat the verification.
+        (None | Some(PgSslMode::Allow | PgSslMode::Prefer), _) if setting("sslrootcert").is_some() => {
+            return Err("sslrootcert requires sslmode=require, verify-ca or verify-full".into());
+        }
         (None | Some(PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer), _)
         | (Some(PgSslMode::Require), None) => options,
         (Some(PgSslMode::VerifyCa | PgSslMode::VerifyFull), None) => {
