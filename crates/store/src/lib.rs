@@ -7,7 +7,7 @@
 //! promotes when it needs a voter.
 //!
 //! The crate has no socket. Its [`Host`] carries unreliable datagrams between members, and reports
-//! views, which are only hints. The design is in `docs/internals/decisions/094-store-on-raft.md` of
+//! views, which are only hints. The design is in `docs/internals/store.md` of
 //! the repository.
 
 mod admin;

@@ -1,4 +1,4 @@
-//! Routes, and the frames that carry their messages (decision 091).
+//! Routes, and the frames that carry their messages (docs/internals/flow-control.md).
 //!
 //! A *route frame* is the payload of an ordinary bytes message between rgroups members. Its route
 //! is not a header, so that frames form [message runs](crate::run) and are charged in full by flow
@@ -295,7 +295,7 @@ pub struct RouteOffset {
     pub offset: u64,
 }
 
-/// One member's part of the wait-for graph (decision 092).
+/// One member's part of the wait-for graph.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitStatus {
     /// The readers that cannot read on.

@@ -1,4 +1,4 @@
-//! The compact form of STABLE's reports and stability vectors (decision 021).
+//! The compact form of STABLE's reports and stability vectors (docs/internals/reliability.md).
 //!
 //! Under the standard header, these bytes replace the digest object that JGroups sends. The first
 //! byte identifies the layout. Receivers drop and count payloads with an unknown one.

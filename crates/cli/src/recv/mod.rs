@@ -2,7 +2,7 @@
 //!
 //! A message is acknowledged when the next event is requested, so events are requested only after
 //! the previous ones have been written. See
-//! `docs/internals/decisions/062-send-and-recv-confirm-end-to-end.md`.
+//! `docs/internals/acknowledgements.md`.
 
 mod pace;
 mod printer;

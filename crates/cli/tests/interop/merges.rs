@@ -63,7 +63,7 @@ fn run(stack: &'static str) {
          nothing is lost within a half. During the partition, each member also sends a unicast \
          to each member outside its view. rgroups refuses these immediately. JGroups keeps its \
          connections and retransmits them after the merge. The last two columns count those \
-         delivered at Java and at Rust members, out of two each (decision 033).\n"
+         delivered at Java and at Rust members, out of two each.\n"
     ));
     table.line(
         "| round | halves, coordinator first | partitioned | healed | led by | late at Java | at Rust |",

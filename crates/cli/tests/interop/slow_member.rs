@@ -80,7 +80,7 @@ fn java_coordinator_keeps_a_non_consuming_rust_member() {
 
 /// The paused member stops the sender in the middle of a message. Its first fragments are repeated
 /// for K. A JGroups coordinator does not defer joins, so T does not restart that repetition, and
-/// begins with the next message (decision 098).
+/// begins with the next message.
 #[test]
 #[ignore = "needs JGroups"]
 fn nakack4_repeats_fragments_for_joiners_under_a_java_coordinator() {

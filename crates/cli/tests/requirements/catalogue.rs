@@ -163,7 +163,7 @@ pub(crate) const EXPERIMENTS: &[Experiment] = &[
         scenario: "a digest of 10, 100, 500 members on the wire",
         jgroups: "222, 2,202, 11,002 bytes in every report",
         rgroups: "at most 6 bytes per changed member and 1 per unchanged member \
-               (docs/internals/digests.md)",
+               (docs/internals/reliability.md)",
         tests: &["bytes_on_the_wire"],
     },
 ];

@@ -1,6 +1,6 @@
 //! The attribute `id`, which replaces the protocol id under which a protocol sends its headers.
 //!
-//! The ids are replaced where messages leave and enter the stack (decision 082). That does not
+//! The ids are replaced where messages leave and enter the stack. That does not
 //! reach a header inside a message that another protocol has wrapped in its payload.
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};

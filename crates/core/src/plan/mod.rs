@@ -138,7 +138,7 @@ impl StackPlan {
     }
 
     /// Returns how long a connection of this listener may go without an acknowledgement from the
-    /// peer's host before the driver closes it (decision 076).
+    /// peer's host before the driver closes it.
     ///
     /// A transport connection is replaced before FD_ALL3 suspects the peer. The end of a monitor
     /// connection causes a suspicion, so it is given longer than FD_ALL3's timeout.
@@ -202,7 +202,7 @@ impl StackPlan {
         let all =
             self.protocols.iter().fold(self.signature_bits(), |all, p| all | p.capabilities());
         // Total order implies view synchrony, because all members must install a view at the same
-        // position in the sequence of ordered messages (decision 042).
+        // position in the sequence of ordered messages.
         let wanted = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)
             || self.config::<SequencerConfig>().is_some();
         let retains_messages = all & capabilities::TAIL_REPAIR != 0;

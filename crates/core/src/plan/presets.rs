@@ -169,7 +169,7 @@ impl Preset {
             .into(),
             FdSock2Config::default().into(),
             // Shorter than in JGroups' files: with verification, a partition is detected within 9 s,
-            // and a pause of 5 s excludes no member (decision 076).
+            // and a pause of 5 s excludes no member.
             FdAll3Config { interval: ms(1_000), timeout: ms(6_500), ..FdAll3Config::default() }
                 .into(),
             VerifySuspect2Config { timeout: ms(1_500), ..VerifySuspect2Config::default() }.into(),

@@ -1,4 +1,4 @@
-//! The support tier of a stack, which determines the guarantees that apply (decision 089).
+//! The support tier of a stack, which determines the guarantees that apply.
 
 use super::StackPlan;
 use crate::protocols::reliable::Nakack2Config;

@@ -4,8 +4,8 @@
 //! snapshot of its state. rgroups does not need that. The provider records which seqnos the
 //! snapshot must include at the end of an event-loop iteration, when no message is in transit
 //! through the stack. It then places the state request in the event queue directly after those
-//! messages, so the application has processed exactly those when it takes the snapshot (decision
-//! 013). The layer only provides two timeouts to [`StateTransfer`](super::state::StateTransfer),
+//! messages, so the application has processed exactly those when it takes the snapshot.
+//! The layer only provides two timeouts to [`StateTransfer`](super::state::StateTransfer),
 //! which uses the defaults if the stack has no BARRIER.
 
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec};

@@ -1,4 +1,4 @@
-//! Keeps the messages of protocols that the stack lacks away from the application (decision 078).
+//! Keeps the messages of protocols that the stack lacks away from the application.
 //!
 //! No layer consumes or unwraps such a message, so it reaches the top of the stack with its header.
 //! The check runs there, and thus also covers messages from sequencer envelopes and fragments. A

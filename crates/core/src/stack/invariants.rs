@@ -1,6 +1,6 @@
 //! Checks of the layers' internal state, which the simulator runs between turns.
 //!
-//! Drivers never run them. See `docs/internals/simulator.md`.
+//! Drivers never run them. See `docs/internals/testing.md`.
 
 use super::Stack;
 use super::timers::Timers;

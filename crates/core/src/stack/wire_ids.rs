@@ -1,4 +1,4 @@
-//! Applies the attribute `id` to the messages that leave or enter a stack (decision 082).
+//! Applies the attribute `id` to the messages that leave or enter a stack.
 //!
 //! Layers always use the default id of their protocol. Only the network sees the configured one.
 

@@ -121,7 +121,7 @@ pub(crate) fn is_rpc_request(m: &Message) -> bool {
 }
 
 /// Returns the header that makes a synchronous message a *receipt request*, which members without
-/// RSVP answer too (decision 083). It is the GMS header of a digest request. A JGroups member
+/// RSVP answer too. It is the GMS header of a digest request. A JGroups member
 /// responds to it once the sender's earlier messages have arrived, and does not pass it up.
 #[must_use]
 pub fn receipt_request_header() -> Header {

@@ -1,4 +1,4 @@
-//! Tracks which multicasts an application state contains (decision 063).
+//! Tracks which multicasts an application state contains (docs/internals/state-transfer.md).
 //!
 //! A digest only records how far a member's receive windows have advanced. A window also advances
 //! over messages that the application never receives: those sent before a join or during a

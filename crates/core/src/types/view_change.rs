@@ -1,4 +1,4 @@
-//! What a view means for each peer (decision 096).
+//! What a view means for each peer (docs/internals/membership.md).
 
 use crate::{Uuid, View};
 use alloc::sync::Arc;

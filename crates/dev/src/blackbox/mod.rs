@@ -1,4 +1,4 @@
-//! A black-box fault test for rgroups; see `docs/internals/black-box-test.md`.
+//! A black-box fault test for rgroups; see `docs/internals/testing.md`.
 //!
 //! The [`run`] module starts [`member`] processes and injects faults into them and their
 //! [`network`]. Each member writes what it observes through the public API as [`record`]s, and

@@ -1,4 +1,4 @@
-//! References resolve inside the repository.
+//! References resolve inside the repository, and the documents stay short.
 
 use crate::{File, assert_none, files, root};
 use std::path::Path;
@@ -39,7 +39,7 @@ fn scan(check: impl Fn(&File, &str) -> Vec<String>) -> Vec<String> {
 }
 
 fn is_path_char(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_')
+    c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '-' | '_' | '#')
 }
 
 #[test]
@@ -56,33 +56,96 @@ fn no_external_document_is_cited() {
     }));
 }
 
+/// Design reasons belong in the subsystem's page in `docs/internals`.
 #[test]
-fn cited_files_and_decisions_exist() {
-    let decisions = files("docs/internals/decisions", &[".md"]);
-    let has_decision = |n: &str| decisions.iter().any(|d| d.path.contains(&format!("/{n}")));
+fn no_decision_record_is_cited() {
+    let mut problems = Vec::new();
+    for file in &documents() {
+        // A citation can continue on the next line of a comment.
+        let words = file.text.split([' ', '\n', '/', '!', '(', '[']);
+        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+        for pair in words.windows(2) {
+            let is_numbered = pair[1].bytes().take_while(u8::is_ascii_digit).count() == 3;
+            if is_numbered && pair[0].trim_end_matches('s').eq_ignore_ascii_case("decision") {
+                problems.push(format!("{} cites {}", file.path, pair.join(" ")));
+            }
+        }
+    }
+    assert_none(&problems);
+}
+
+/// Returns the anchors that GitHub and mdBook derive from the headings of a page.
+fn anchors(markdown: &str) -> Vec<String> {
+    let mut anchors = Vec::new();
+    let mut in_code = false;
+    for line in markdown.lines() {
+        if line.trim_start().starts_with("```") {
+            in_code = !in_code;
+        }
+        if in_code || !line.starts_with('#') {
+            continue;
+        }
+        let mut base = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        base.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
+        let mut anchor = base.clone();
+        let mut repetitions = 0;
+        while anchors.contains(&anchor) {
+            repetitions += 1;
+            anchor = format!("{base}-{repetitions}");
+        }
+        anchors.push(anchor);
+    }
+    anchors
+}
+
+#[test]
+fn anchors_follow_the_headings() {
+    let page = "# The `try_send` call, again\n```sh\n# comment\n```\n## Limits\n### Limits\n";
+    assert_eq!(anchors(page), ["the-try_send-call-again", "limits", "limits-1"]);
+}
+
+/// Returns whether the file of `target` exists relative to `dir`, and has its `#anchor` if any.
+fn resolves(dir: &Path, target: &str) -> bool {
+    match target.split_once('#') {
+        Some((path, anchor)) => std::fs::read_to_string(dir.join(path))
+            .is_ok_and(|page| anchors(&page).iter().any(|known| known == anchor)),
+        None => dir.join(target).exists(),
+    }
+}
+
+#[test]
+fn cited_files_and_anchors_exist() {
     assert_none(&scan(|file, line| {
         let mut missing = Vec::new();
         let is_markdown = file.path.ends_with(".md");
         for word in line.split(|c| !is_path_char(c)).map(|word| word.trim_end_matches('.')) {
             let from_root = word.starts_with("docs/") || is_markdown && word.starts_with("crates/");
-            let is_pattern = word.contains("NAME") || word.ends_with(['-', '_']);
-            if from_root && !is_pattern && !root().join(word).exists() {
-                missing.push(word.to_owned());
+            let is_pattern = word.contains("NAME") || word.ends_with(['-', '_', '#']);
+            if from_root && !is_pattern && !resolves(&root(), word) {
+                missing.push(word);
             }
         }
-        let dir = root().join(Path::new(&file.path).parent().unwrap_or(Path::new("")));
-        for link in line.split("](").skip(1).filter(|_| is_markdown) {
-            let target = link.split([')', '#']).next().unwrap_or_default();
-            if !target.contains(':') && !dir.join(target).exists() {
-                missing.push(target.to_owned());
+        if is_markdown {
+            let (dir, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
+            for link in line.split("](").skip(1) {
+                let target = link.split(')').next().unwrap_or_default();
+                let page = if target.starts_with('#') { name } else { "" };
+                let is_local = !target.contains(':');
+                if is_local && !resolves(&root().join(dir), &format!("{page}{target}")) {
+                    missing.push(target);
+                }
             }
-        }
-        for rest in line.to_lowercase().split("decision ").skip(1) {
-            let number = rest.get(..3).filter(|n| n.bytes().all(|b| b.is_ascii_digit()));
-            missing.extend(number.filter(|n| !has_decision(n)).map(|n| format!("decision {n}")));
         }
         missing.iter().map(|name| format!("{name} does not exist")).collect()
     }));
+}
+
+#[test]
+fn docs_stay_under_the_word_limit() {
+    const LIMIT: usize = 65_000;
+    let pages = files("docs", &[".md"]);
+    let words: usize = pages.iter().map(|page| page.text.split_whitespace().count()).sum();
+    assert!(words < LIMIT, "docs/ has {words} words, and must stay under {LIMIT}");
 }
 
 #[test]

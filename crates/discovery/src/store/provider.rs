@@ -1,4 +1,4 @@
-//! Keeps a store consistent with the view (decision 081).
+//! Keeps a store consistent with the view (docs/internals/discovery.md).
 //!
 //! A member writes its item before its first read, so of two members that start together at least
 //! one finds the other. After every read, the provider repairs the store: it restores the member's

@@ -1,4 +1,5 @@
-//! Keeps a member without authentication off the network, unless its user asks for that (decision 106).
+//! Keeps a member without authentication off the network, unless its user asks for that
+//! (docs/internals/security.md).
 
 use super::{Config, presets};
 use crate::net::bind::{self, BindChoice, BindOrigin, IpVersion};

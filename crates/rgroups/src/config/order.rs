@@ -1,4 +1,4 @@
-//! Protocol orders that JGroups accepts and rgroups does not run as written (decision 083).
+//! Protocol orders that JGroups accepts and rgroups does not run as written.
 
 use super::assemble::Assembly;
 use super::source::Session;

@@ -1,4 +1,5 @@
-//! Lends a member to a tokio runtime, so that a message needs no second thread (decision 084).
+//! Lends a member to a tokio runtime, so that a message needs no second thread
+//! (docs/internals/stack.md).
 //!
 //! The member's thread owns it. While the application exchanges light traffic, the thread lends it
 //! out: a [task](super::task) runs the turns for socket input and commands, and a sender that finds

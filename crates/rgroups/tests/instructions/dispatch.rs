@@ -1,4 +1,5 @@
-//! Measures the overhead of the stack's dispatch loop, using no-op layers (decision 047).
+//! Measures the overhead of the stack's dispatch loop, using no-op layers
+//! (docs/internals/stack.md).
 
 use super::{CLUSTER, SRC, measured};
 use rgroups_core::plan::StackPlan;

@@ -1,4 +1,5 @@
-//! Delivery of the messages that a member sends immediately before it leaves (decision 048).
+//! Delivery of the messages that a member sends immediately before it leaves
+//! (docs/internals/acknowledgements.md).
 //!
 //! A leaving member waits a limited time for the others to receive its accepted messages. If it
 //! gives up, it emits `Undelivered` with the members that may lack them. The tests cover

@@ -90,7 +90,7 @@ fn subgroup_suspected_during_merge_is_left_out() {
 
 /// One-way cuts leave members in views whose coordinator has already installed another view. Such a
 /// member represents its subgroup in a merge but is not the merge leader, so it must not be the
-/// creator in the merged view's id (decision 058).
+/// creator in the merged view's id.
 #[test]
 fn view_ids_stay_unique_under_many_one_way_cuts() {
     let names = ["A", "B", "C", "D", "E", "F"];

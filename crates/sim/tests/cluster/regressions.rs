@@ -1,4 +1,4 @@
-//! Replays the swarm failures saved in `regressions/`. See `docs/internals/simulator.md`.
+//! Replays the swarm failures saved in `regressions/`. See `docs/internals/testing.md`.
 
 use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;

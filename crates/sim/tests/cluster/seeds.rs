@@ -1,5 +1,5 @@
 //! Tests groups whose discovery source lists only a few members, lists many other addresses, is slow
-//! or changes (decision 100). All use the default timers.
+//! or changes (docs/internals/discovery.md). All use the default timers.
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};

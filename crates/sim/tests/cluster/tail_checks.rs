@@ -1,4 +1,4 @@
-//! Corner cases of tail repair (decision 018).
+//! Corner cases of tail repair (docs/internals/view-synchrony.md).
 //!
 //! Each check runs with rgroups members only, and with a JGroups coordinator, which does not take
 //! part in the repair.

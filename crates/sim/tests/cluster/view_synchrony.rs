@@ -1,5 +1,5 @@
-//! Tests of view synchrony (decision 029). Where the option changes the outcome, a scenario also
-//! runs with it disabled.
+//! Tests of view synchrony (docs/internals/view-synchrony.md). Where the option changes the
+//! outcome, a scenario also runs with it disabled.
 //!
 //! A is the coordinator, the other members follow in alphabetical order, and J joins. One link is
 //! slow, so a view overtakes the messages sent before it unless its installation is delayed.

@@ -218,7 +218,7 @@ pub struct ViewRef {
     pub id: u64,
 }
 
-/// The multicasts that a state contains (decision 063).
+/// The multicasts that a state contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateContents {
     /// The highest contained seqno of each sender that has a multicast in the state.

@@ -1,4 +1,5 @@
-//! The *envelope*: the header in which rgroups members exchange an [`Extension`] (decision 090).
+//! The *envelope*: the header in which rgroups members exchange an [`Extension`]
+//! (docs/internals/wire.md).
 //!
 //! JGroups cannot skip a header of an unknown class, but it ignores a known class under an unknown
 //! protocol id. The envelope is therefore an `EncryptHeader`, which has a byte array, under the

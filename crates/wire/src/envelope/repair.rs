@@ -1,4 +1,4 @@
-//! The reports and decisions of tail repair; see `docs/internals/tail-repair.md`.
+//! The reports and decisions of tail repair; see `docs/internals/view-synchrony.md`.
 
 use super::ranges::{Ranges, is_after};
 use crate::Uuid;

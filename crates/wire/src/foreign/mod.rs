@@ -2,7 +2,7 @@
 //!
 //! JGroups writes such a *foreign* class without a length, so the ordinary decoders stop at it. A
 //! registered [`Decoder`] finds its end. Without one, [`Frame::recover`](crate::Frame::recover) infers
-//! the end from what follows, so that the message can be skipped (decision 103).
+//! the end from what follows, so that the message can be skipped (docs/internals/wire.md).
 
 mod class;
 mod headers;

@@ -1,4 +1,4 @@
-//! The Java Object Serialization Stream Protocol (decision 104).
+//! The Java Object Serialization Stream Protocol (docs/internals/wire.md).
 //!
 //! An object in a stream has no length, and refers to earlier objects and class descriptors by
 //! their position. Finding its end or moving it to another stream therefore requires parsing its

@@ -1,6 +1,6 @@
 //! The wire size of stability messages, compared with JGroups' encoding. Two real
 //! members run in views of up to 2,000, and the test forges the other members' reports. This
-//! command prints the table in docs/internals/digests.md:
+//! command prints the sizes:
 //!
 //! ```text
 //! cargo test -p rgroups-cli --test requirements bytes_on_the_wire -- --nocapture

@@ -1,4 +1,4 @@
-//! *Lingering*: the phase between closing the channel and leaving the group (decision 048).
+//! *Lingering*: the phase between closing the channel and leaving the group.
 //!
 //! Members do not deliver the messages of a sender that has left. A closing member therefore delays
 //! its leave: it first sends the messages that it has already accepted from the application, and

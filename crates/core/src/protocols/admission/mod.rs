@@ -1,4 +1,4 @@
-//! The admission layer, where application operations enter the stack (decision 004).
+//! The admission layer, where application operations enter the stack (docs/internals/stack.md).
 //!
 //! It validates a send before anything is committed, queues messages in order while the layers
 //! below have no capacity, and enforces the deadlines of operations. A message that was passed down

@@ -6,9 +6,9 @@
 //! state this member's role in the installed view, never a cached role.
 //!
 //! Without multicast, only [`seeds`] are contacted by address. Every other message names the UUID of
-//! its recipient, so a process that has inherited an address drops it (decision 100). [`lookups`]
-//! gets seeds from an external source such as DNS, whereas [`address_lookup`] asks the group for the
-//! address of a known UUID.
+//! its recipient, so a process that has inherited an address drops it
+//! (docs/internals/discovery.md). [`lookups`] gets seeds from an external source such as DNS,
+//! whereas [`address_lookup`] asks the group for the address of a known UUID.
 //!
 //! A stack may have several discovery layers. All of them search, and GMS combines their results.
 

@@ -1,5 +1,5 @@
 //! A joiner's search for a coordinator or, failing that, for the joiner with the lowest UUID, which
-//! founds the group (decision 100).
+//! founds the group (docs/internals/discovery.md).
 //!
 //! Without multicast, the search asks [`SAMPLE_SIZE`] [seeds](super::seeds) per tick, and another one
 //! for each that refuses the connection. A response may contain a *hint*: the coordinator, or the
@@ -166,7 +166,7 @@ impl Discovery {
         }
     }
 
-    /// Ends the search early if no response is possible (decision 014).
+    /// Ends the search early if no response is possible.
     fn end_search_if_all_refused(&mut self, cx: &mut Cx<'_>) {
         let Some(search) = &self.search else { return };
         let all_refused = search.awaited.is_empty() && search.followed.is_empty();

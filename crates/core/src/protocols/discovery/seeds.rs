@@ -1,4 +1,4 @@
-//! The *seeds*: the addresses that the configuration or the provider lists (decision 100).
+//! The *seeds*: the addresses that the configuration or the provider lists.
 //!
 //! The lowest listed port of a host is a *primary* seed. It is preferred, because most hosts run one
 //! member, and the rest of a port range is unused.

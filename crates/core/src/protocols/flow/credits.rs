@@ -2,7 +2,7 @@
 //!
 //! Invariant: the sender's `balance`, the bytes in flight, and the receiver's unconsumed and
 //! ungranted bytes add up to the maximum credit plus the overdraft. This module sends nothing: its
-//! methods return the amount to request or grant, and the layer sends the message (decision 008).
+//! methods return the amount to request or grant, and the layer sends the message.
 //!
 //! The *overdraft* is credit granted ahead of consumption while a reader awaits an operation, so
 //! that receive loops that await each other's responses do not deadlock.

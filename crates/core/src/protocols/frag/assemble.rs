@@ -5,7 +5,7 @@
 //! completed. Its last fragment has the highest sequence number, so it is discarded once the
 //! reliable layer has delivered everything up to that fragment. A message whose remaining fragments
 //! will never arrive is discarded once the receiver skips part of the multicast stream or
-//! connection that carried it, or replaces it (decision 060). For a totally ordered message, that
+//! connection that carried it, or replaces it. For a totally ordered message, that
 //! is the stream of the [sequencer].
 //!
 //! The [credit] for a fragment is withheld while the application has not consumed an earlier

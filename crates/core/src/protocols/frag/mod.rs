@@ -12,7 +12,7 @@
 //!
 //! If SEQUENCER is above this layer, its messages (envelopes) are fragmented. An envelope counts as
 //! sent only with its last fragment, so a view change can still withdraw it before that. A
-//! cancellation then makes the receivers discard its first fragments (decision 083).
+//! cancellation then makes the receivers discard its first fragments.
 
 mod assemble;
 mod config;

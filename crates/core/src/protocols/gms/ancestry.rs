@@ -1,4 +1,4 @@
-//! Decides whether a view continues this member's history (decision 096).
+//! Decides whether a view continues this member's history (docs/internals/membership.md).
 //!
 //! Only a merged view tells the layers that messages were lost, and where the receive windows resume.
 //! A member must therefore never skip one. It accepts an ordinary view, and a place in a subgroup of

@@ -1,4 +1,4 @@
-//! Keeps members with incompatible stacks out of a group, at joins and at merges (decision 078).
+//! Keeps members with incompatible stacks out of a group, at joins and at merges.
 //!
 //! Stacks are compared by their [`signature`].
 

@@ -96,8 +96,8 @@ impl Gms {
         }
     }
 
-    /// Returns until when joins wait, because they would restart the repetition of a large multicast
-    /// (decision 098). Other members restart theirs only with view synchrony or a bounded send
+    /// Returns until when joins wait, because they would restart the repetition of a large multicast.
+    /// Other members restart theirs only with view synchrony or a bounded send
     /// window.
     fn joins_deferred_until(&self, cx: &Cx<'_>) -> Option<Time> {
         let mut repeated_at = cx.ask_below(|reply| Query::FragmentRepeatedAt(reply));

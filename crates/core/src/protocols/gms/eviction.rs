@@ -1,4 +1,4 @@
-//! Evicts a member at the application's request, and reports why members depart (decision 085).
+//! Evicts a member at the application's request, and reports why members depart.
 //!
 //! The requester repeats a notice to all rgroups members, so that each knows the reason.
 //! The evicted member acknowledges it and stops. The requester then has the coordinator exclude

@@ -6,7 +6,7 @@
 //! changes. A leaving coordinator first waits until its last view is acknowledged, so that its
 //! successor does not create another view with the same number. A member that has responded to
 //! other leavers stays until they acknowledge the response, because it may be the last member that
-//! can respond (decision 057). After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
+//! can respond. After [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the
 //! driver stops the stack.
 
 use super::{Departing, Gms, LEAVE, Role, payload};

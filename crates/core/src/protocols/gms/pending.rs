@@ -5,7 +5,7 @@
 //! sent after it are deferred here. A newer view replaces the pending one, which this member then
 //! never installs. A merged view is never skipped, because nothing else notifies the layers above
 //! and the application of the partition. Views that follow it are deferred until it is installed
-//! (decision 041), and `ViewOvertaken` asks reliable multicast to shorten its wait.
+//! (docs/internals/membership.md), and `ViewOvertaken` asks reliable multicast to shorten its wait.
 
 use super::member::ReceiveWindowUpdate;
 use super::synchrony::is_synchronous;

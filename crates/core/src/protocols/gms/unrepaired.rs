@@ -1,5 +1,5 @@
 //! Reports the view changes for which no protocol makes the surviving members agree on a sender's
-//! last multicasts (decision 089).
+//! last multicasts (docs/internals/reliability.md).
 //!
 //! The report depends only on the two views and the stack. It is conservative: the members do not
 //! compare their deliveries, so it does not mean that a message was lost.
@@ -24,7 +24,7 @@ fn unrepaired_senders(view: &ViewChange, local: Uuid, ordered: bool) -> Vec<Uuid
     let Some(previous) = &view.previous else { return Vec::new() };
     let repairs = capabilities::repairs_tails(local);
     // Ordered messages travel in the sequencer's stream, so repairing the stream of their author
-    // is not enough (decision 042).
+    // is not enough.
     let agrees = if ordered { is_synchronous(view) } else { repairs };
     if agrees || !capabilities::is_rgroups(local) {
         return Vec::new();

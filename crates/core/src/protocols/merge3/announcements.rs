@@ -1,4 +1,4 @@
-//! Decides who receives this member's view id, and when (decision 100).
+//! Decides who receives this member's view id, and when (docs/internals/discovery.md).
 
 use super::{Merge3, PROBE, SEARCH, message, own_info};
 use crate::types::capabilities::is_rgroups;

@@ -2,7 +2,7 @@
 //! request to leave, and coordinators that have recently announced another view.
 //!
 //! The list is bounded, and the probes of each member become rarer with time. A probe names its
-//! member, so another process at that address drops it (decision 100).
+//! member, so another process at that address drops it (docs/internals/discovery.md).
 
 use crate::{Group, Time, Uuid, View};
 use alloc::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Reads the views and election leaders of a cluster without joining it (decision 079).
+//! Reads the views and election leaders of a cluster without joining it
+//! (docs/internals/operations.md).
 //!
 //! An *observer* is a process whose stack has only a transport, discovery and the [`Observer`]
 //! layer. Its UUID [marks it](crate::types::capabilities::is_observer), so that members never take

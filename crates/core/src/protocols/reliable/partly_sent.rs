@@ -1,4 +1,4 @@
-//! Repeats fragments, so that a message belongs to the view of its last fragment (decision 098).
+//! Repeats fragments, so that a message belongs to the view of its last fragment.
 //!
 //! The rest of a fragmented message can be waiting for credit or window capacity when members join
 //! or merge. They never received its first fragments, or discarded them when they excluded the

@@ -1,4 +1,4 @@
-//! The receive side of RSVP: decides when a synchronous message is acknowledged (decision 020).
+//! The receive side of RSVP: decides when a synchronous message is acknowledged.
 //!
 //! - [`SyncLevel::OnReceive`] is reported by the reliable layers, because the message may wait in a
 //!   window behind a gap.

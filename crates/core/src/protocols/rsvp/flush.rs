@@ -13,7 +13,7 @@
 //!
 //! A JGroups member, or one without RSVP, does not take part. The flush covers those of its messages
 //! that some participant had received when it replied. It counts as done once every rgroups sender has
-//! its receipt for the target (decision 105). A JGroups sender collects no receipts, so if it is the
+//! its receipt for the target. A JGroups sender collects no receipts, so if it is the
 //! sequencer, its multicasts must become stable instead.
 
 use super::Rsvp;

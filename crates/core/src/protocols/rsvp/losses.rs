@@ -1,5 +1,5 @@
 //! Reports the ordered multicasts that this member has missed, so that no acknowledgement covers
-//! them unnoticed (decision 089).
+//! them unnoticed (docs/internals/total-order.md).
 //!
 //! A loss is found by comparing an author's [`LastOrdered`] with the messages delivered here. It
 //! fails the author's next cumulative acknowledgement, and the next flush of every member.

@@ -1,4 +1,5 @@
-//! SEQUENCER: total order of multicasts (`org.jgroups.protocols.SEQUENCER`, decision 035).
+//! SEQUENCER: total order of multicasts (`org.jgroups.protocols.SEQUENCER`).
+//! The design is in docs/internals/total-order.md.
 //!
 //! Members send their multicasts as unicasts (*forwards*) to the first member of the view, the
 //! *sequencer*, which multicasts them. Its stream defines the order. Every member unwraps that

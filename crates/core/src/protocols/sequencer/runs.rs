@@ -1,4 +1,4 @@
-//! Total order for [message runs] (decision 045).
+//! Total order for [message runs] (docs/internals/total-order.md).
 //!
 //! Plain multicasts (without flags or headers) that are queued together are concatenated into one
 //! forward to an rgroups sequencer. The sequencer multicasts each separately, as JGroups does, but

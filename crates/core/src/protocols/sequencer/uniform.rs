@@ -1,5 +1,5 @@
-//! Uniform total order: a message is delivered only once every member has received it (decision
-//! 039; "safe" delivery in Totem and Spread).
+//! Uniform total order: a message is delivered only once every member has received it
+//! ("safe" delivery in Totem and Spread).
 //!
 //! A member's *position* is the highest seqno up to which it has received the sequencer's
 //! multicasts. Members report their position to the sequencer once per turn, and the sequencer

@@ -1,5 +1,5 @@
 //! Tracks which totally ordered messages the application has applied, by the seqno that the
-//! original sender gave each message (decision 049).
+//! original sender gave each message (docs/internals/state-transfer.md).
 //!
 //! A sender that lost contact with the [sequencer] forwards its undelivered messages again, and the
 //! sequencer multicasts them under new seqnos. The digest of a fetched state lists only the

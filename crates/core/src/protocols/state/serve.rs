@@ -45,7 +45,7 @@ const STABLE_SUSPENSION_AFTER_SEND: Duration = Duration::from_secs(1);
 /// The maximum size, in bytes, up to which a state that is sent in one message is exempt from flow
 /// control. It equals the default of `STATE.window`. Without the exemption the transfer could
 /// deadlock: the state would wait for the credit of earlier messages, which the requester may not
-/// consume until it has the state (decision 064).
+/// consume until it has the state.
 const MAX_EXEMPT: usize = 2_000_000;
 
 /// The requests that this member is serving.

@@ -6,7 +6,7 @@
 //!
 //! A new coordinator first reconciles: it collects the latest version of each counter from the
 //! members. It then asks them to resend their pending requests. As in JGroups, a change can
-//! therefore be lost or applied twice when the coordinator changes (decision 036).
+//! therefore be lost or applied twice when the coordinator changes (docs/internals/services.md).
 
 mod client;
 mod server;

@@ -7,7 +7,7 @@
 //! not contain.
 //!
 //! After a merge, each member's [`Replicator`] adopts the replica of the [`surviving_partition`]
-//! (decision 037).
+//! (docs/internals/services.md).
 //!
 //! Keys are compared by their [canonical form](crate::wire::java_map::canonical_form), so the
 //! int 1 and the long 1 are different keys, as in Java.

@@ -352,7 +352,7 @@ impl Caller {
         if forms::is_serialized(&answer, payload_format, &body) {
             flags |= Flags::SERIALIZED;
         }
-        // A response is exempt from flow control (decision 053). Waiting for credit could deadlock,
+        // A response is exempt from flow control. Waiting for credit could deadlock,
         // because the caller may consume no messages, and so return no credit, until it has the
         // response. The exemption is safe because the caller's limit on pending RPCs also limits
         // the responses to it.

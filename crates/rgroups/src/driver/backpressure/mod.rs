@@ -1,5 +1,5 @@
-//! The flow control that depends on the application's readers: route windows (decision 091), and
-//! the resolution of cycles among readers that send (decision 092).
+//! The flow control that depends on the application's readers: route windows
+//! (docs/internals/flow-control.md), and the resolution of cycles among readers that send.
 //!
 //! Members tell each other which of their readers are blocked in a send. A reader that finds itself
 //! in a cycle of the [wait-for graph](wait_graph) sends from the reply reserve, and so reads on.

@@ -70,7 +70,7 @@ impl Parked {
 }
 
 /// The *reply reserve*: memory at the sender for the messages that readers in a cycle send without
-/// credit (decision 092).
+/// credit.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     /// The readers that may use it.

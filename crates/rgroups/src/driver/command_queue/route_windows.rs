@@ -1,4 +1,4 @@
-//! Limits the share of the credit that one named route can hold (decision 091).
+//! Limits the share of the credit that one named route can hold (docs/internals/flow-control.md).
 //!
 //! A *route window* counts the bytes that were sent on a route to one destination. Probes follow
 //! the messages, and each receiver [reports](crate::driver::backpressure) the offset up to which

@@ -1,4 +1,5 @@
-//! The delivery path, which all [routes](rgroups_core::wire::route::Route) share (decision 091).
+//! The delivery path, which all [routes](rgroups_core::wire::route::Route) share
+//! (docs/internals/flow-control.md).
 //!
 //! The [`Router`] passes each message to the [`Inbox`] of every reader of its route. A [`Reader`]
 //! takes it from there, and holds a [claim](receipt) on it until the application has finished with

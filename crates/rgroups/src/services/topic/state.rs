@@ -1,4 +1,4 @@
-//! Transfers the state that a subscriber has built from a topic (decision 091).
+//! Transfers the state that a subscriber has built from a topic (docs/internals/state-transfer.md).
 //!
 //! The requester is already subscribed. It waits until every member has been delivered all earlier
 //! multicasts, so a provider's inbox holds every message that the requester has missed. Its request

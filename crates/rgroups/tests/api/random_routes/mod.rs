@@ -1,6 +1,6 @@
 //! Topics and RPC under random load, with slow, panicking, replying and dropped subscribers.
 //!
-//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 6),
+//! See `docs/internals/testing.md`. `RGROUPS_SEEDS` sets the number of seeds (default 6),
 //! and `RGROUPS_SEED` the first one (default 1).
 
 mod app;

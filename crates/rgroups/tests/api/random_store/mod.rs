@@ -1,6 +1,6 @@
 //! The store under power cuts with torn writes, partial partitions, pauses and scaling.
 //!
-//! See `docs/internals/random-api-tests.md`. `RGROUPS_SEEDS` sets the number of seeds (default 2),
+//! See `docs/internals/testing.md`. `RGROUPS_SEEDS` sets the number of seeds (default 2),
 //! and `RGROUPS_SEED` the first one (default 1).
 
 mod history;

@@ -22,7 +22,7 @@
 //!   in one subgroup, so that their account continues.
 //!
 //! Neither error accumulates. An excess disappears as soon as the sender's balance reaches the
-//! maximum, and the first credit request repairs a deficit (decision 008).
+//! maximum, and the first credit request repairs a deficit (docs/internals/flow-control.md).
 
 use super::super::{Exemption, Invariant, Violation, tally};
 use super::grants::{Grant, Grants};

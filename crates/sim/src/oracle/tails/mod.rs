@@ -451,7 +451,7 @@ impl<'a> TailChecker<'a> {
         incomplete: &FlushIncompleteEvent,
         incarnations: &[Incarnation],
     ) -> bool {
-        // A pending merged view is never superseded by a later view (decision 041). A survivor that
+        // A pending merged view is never superseded by a later view. A survivor that
         // was still waiting to install it therefore could not report for the next view in time.
         let still_merging = |q: &Transition| {
             incarnations.contains(&q.incarnation)

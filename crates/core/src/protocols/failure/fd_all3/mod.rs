@@ -9,9 +9,9 @@
 //!
 //! A member whose heartbeats are overdue by half the timeout is probed by unicast, through
 //! VERIFY_SUSPECT2. Its response keeps it in the view if only multicast has failed, or if it is a
-//! JGroups member with a longer heartbeat interval (decision 076).
+//! JGroups member with a longer heartbeat interval (docs/internals/failure-detection.md).
 //!
-//! In a view of more than twice `monitors` members, monitoring is *sparse* (decision 101). A member
+//! In a view of more than twice `monitors` members, monitoring is *sparse*. A member
 //! then unicasts its heartbeats to a few others, and expects to hear only from:
 //!
 //! - those members, its monitors (module `rings`);

@@ -1,4 +1,4 @@
-//! Finds all failed members once a [monitor](super::rings) has missed one (decision 101).
+//! Finds all failed members once a [monitor](super::rings) has missed one.
 //!
 //! In a *roll call*, one member requests a heartbeat from all others in every interval, and monitors
 //! them all. An older member that receives the request takes over, as in the bully algorithm

@@ -8,7 +8,7 @@
 //! - a port that does not respond (a firewall, a paused process);
 //! - a graceful close (a leave whose view is in flight);
 //! - a neighbour whose address is not known yet;
-//! - any connection with a member that is known to be behind a proxy (decision 101).
+//! - any connection with a member that is known to be behind a proxy.
 //!
 //! In these cases the connection is retried later, and heartbeats detect failures in the meantime.
 //! The protocol never blocks on the network and never excludes a member. Only the member that would
@@ -16,13 +16,13 @@
 //!
 //! A member accuses its neighbour by multicasting the suspicion. A member that skips a suspect in
 //! the ring takes over the accusation and repeats it, so a suspicion outlives its first accuser
-//! (decision 056).
+//! (docs/internals/failure-detection.md).
 //!
 //! While VERIFY_SUSPECT2 verifies a suspect, its ports are probed again. If it listens on none of
 //! them, verification ends without waiting for its timeout. A firewall can refuse connections on
 //! behalf of a live member, so this applies only if the port has accepted a connection before, from
-//! this member or from the accuser (decision 076). It never applies if the transport is
-//! authenticated and the monitor ports are not (decision 107).
+//! this member or from the accuser. It never applies if the transport is
+//! authenticated and the monitor ports are not (docs/internals/security.md).
 //!
 //! The same layer implements FD_SOCK, whose members announce their ports; see `announced`.
 

@@ -1,4 +1,4 @@
-//! Prolongs a verification if the fault may lie with this member or with a proxy (decision 101).
+//! Prolongs a verification if the fault may lie with this member or with a proxy.
 //!
 //! This follows the local health awareness of Lifeguard (Dadgar, Phillips and Currey, "Lifeguard:
 //! Local Health Awareness for More Accurate Failure Detection", 2018). The delay is bounded, because

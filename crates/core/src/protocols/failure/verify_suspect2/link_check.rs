@@ -1,5 +1,4 @@
-//! Resolves the failure of the link between two members that both reach the coordinator (decision
-//! 076).
+//! Resolves the failure of the link between two members that both reach the coordinator.
 //!
 //! The coordinator sees nothing wrong in that case, but neither member can get credit or
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
@@ -8,7 +7,7 @@
 //!
 //! A broken TCP connection also starts a check. On a path with a small MTU, each new connection
 //! carries small packets until the first large one stalls it. Such a check therefore ends only when
-//! a padded probe is acknowledged (decision 101). Padded probes to other members show at which end
+//! a padded probe is acknowledged. Padded probes to other members show at which end
 //! the fault lies.
 
 use super::indirect_probe::HELPERS;

@@ -10,7 +10,7 @@
 //! A suspect that does not respond immediately is also probed through other members, because only
 //! the network path may have failed. If it responds to them, its timeout is extended, but only a
 //! limited number of times: a member that the coordinator cannot reach blocks the whole group
-//! (decision 032). Timeouts are measured in [`Cx::running_time`].
+//! (docs/internals/failure-detection.md). Timeouts are measured in [`Cx::running_time`].
 //!
 //! Verification also takes longer if the fault may be local or that of a proxy (module `doubt`).
 //!

@@ -162,7 +162,7 @@ impl ReliableMulticast {
     }
 
     /// Requests [receipts](super::receipts) for a full window, and exempts its content from `limit` once
-    /// they have arrived (decision 105).
+    /// they have arrived.
     #[cold]
     fn exempt_received_bytes(&mut self, limit: u64, cx: &mut Cx<'_>) {
         if !has_jgroups_member(cx.group()) || !capabilities::is_rgroups(cx.local()) {
@@ -216,7 +216,7 @@ impl ReliableMulticast {
         self.send_window_cost(cx.group()) <= limit / 3 && !self.repair.are_multicasts_held()
     }
 
-    /// Repeats fragments that new members have missed, at the pace of stability (decision 098).
+    /// Repeats fragments that new members have missed, at the pace of stability.
     pub(super) fn repeat_fragments(&mut self, cx: &mut Cx<'_>) {
         let Purging::ByStability { own_limit } = self.settings.purging else { return };
         while self.can_repeat(own_limit, cx)

@@ -1,4 +1,4 @@
-//! Delivery confirmation for a leaving member (decision 048).
+//! Delivery confirmation for a leaving member (docs/internals/acknowledgements.md).
 //!
 //! Before it leaves, a member asks the others to confirm that they have delivered its last
 //! multicast. With total order, the [sequencer] multicasts messages on this member's behalf, so the

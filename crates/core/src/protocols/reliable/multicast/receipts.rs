@@ -1,5 +1,5 @@
-//! Tracks how far JGroups members, and members without RSVP, have received this member's messages
-//! (decision 105). Flush, `confirm_delivery`, close and a full send window all depend on it.
+//! Tracks how far JGroups members, and members without RSVP, have received this member's messages.
+//! Flush, `confirm_delivery`, close and a full send window all depend on it.
 //!
 //! Such a member, a *responder*, answers each [receipt request] once the earlier messages of the same
 //! stream have arrived. The responses have no id, so they are counted: if a responder owes `n`, it has

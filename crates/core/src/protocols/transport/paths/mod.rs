@@ -1,4 +1,4 @@
-//! Congestion control, pacing and path MTU discovery for UDP (decision 075).
+//! Congestion control, pacing and path MTU discovery for UDP (docs/internals/transport.md).
 //!
 //! Data packets have no field for acknowledgements, so the sender inserts a *probe* 4 to 16
 //! times per window. Its response shows that all earlier packets have left the network, how many of

@@ -1,4 +1,4 @@
-//! Separates packet loss from reordering, after RACK (RFC 8985); see decision 102.
+//! Separates packet loss from reordering, after RACK (RFC 8985).
 //!
 //! A [probe](super) that overtakes data finds packets missing, and a later probe finds a surplus.
 //! Missing packets therefore count as lost only beyond a *reordering window*. As in RACK, that

@@ -1,5 +1,5 @@
 //! The sequence numbers at which each sender's multicasts in a [synchronous](super::synchrony)
-//! merged view begin (decision 059).
+//! merged view begin (docs/internals/view-synchrony.md).
 //!
 //! The merge digest is collected before the members stop sending. A window that started at the
 //! digest would therefore deliver, in the merged view, multicasts that the sender's own subgroup
