@@ -2,7 +2,7 @@
 
 use crate::{assert_none, files, root};
 
-const PAGE: &str = "docs/guide/building-a-service.md";
+const GUIDE: &str = "docs/guide";
 const EXAMPLE: &str = "crates/rgroups/examples/shop";
 
 /// Removes all whitespace, so that indentation and line breaks may differ.
@@ -13,15 +13,15 @@ fn compact(code: &str) -> String {
 /// Blocks that are not doctests are quotations. The line `// ...` marks an omission.
 #[test]
 fn the_guide_quotes_the_shop_example_verbatim() {
-    let page = std::fs::read_to_string(root().join(PAGE)).expect("the page exists");
+    let text: String = files(GUIDE, &[".md"]).into_iter().map(|page| page.text).collect();
     let sources: Vec<String> = files(EXAMPLE, &[".rs"]).iter().map(|f| compact(&f.text)).collect();
-    let blocks = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next());
+    let blocks = text.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next());
     let quotes: Vec<&str> = blocks.flat_map(|block| block.split("// ...")).collect();
-    assert!(!quotes.is_empty(), "{PAGE} has no quotation");
+    assert!(!quotes.is_empty(), "{GUIDE} has no quotation");
 
     let is_found = |quote: &str| sources.iter().any(|source| source.contains(&compact(quote)));
     let outdated = quotes.into_iter().filter(|quote| !is_found(quote));
-    let describe = |quote| format!("{PAGE} quotes code that is not in {EXAMPLE}:{quote}");
+    let describe = |quote| format!("{GUIDE} quotes code that is not in {EXAMPLE}:{quote}");
     assert_none(&outdated.map(describe).collect::<Vec<_>>());
 }
 

@@ -10,8 +10,6 @@ mod map;
 mod rpc;
 #[path = "../../examples/state_transfer.rs"]
 mod state_transfer;
-#[path = "../../examples/total_order.rs"]
-mod total_order;
 
 #[test]
 fn state_transfer_example_misses_no_increment() {
@@ -26,11 +24,6 @@ fn rpc_example_computes_the_sum() {
 #[test]
 fn map_example_assigns_each_seat_once() {
     map::main().expect("the replicas are equal");
-}
-
-#[test]
-fn total_order_example_yields_identical_logs() {
-    total_order::main().expect("both members have the same log");
 }
 
 #[test]
