@@ -45,6 +45,47 @@ const LAYERS_WITH_SAME_METRICS: &[&str] = &[
     "FD_SOCK",
 ];
 
+/// A layer (or probe operation) and one of its metrics, with the requirements that it measures.
+const REQUIREMENT_METRICS: &[(&str, &str, &[&str])] = &[
+    ("GMS", "join_digests_sent", &["S2-9", "S2-10"]),
+    ("GMS", "merge_digests_sent", &["S2-3", "S2-13"]),
+    ("GMS", "missing_acks", &["S1-2"]),
+    ("MFC", "exclusions_asked", &["S0-16"]),
+    ("MFC", "lowest_credit", &["S0-3"]),
+    ("MFC", "number_of_blockings", &["S0-6"]),
+    ("MFC", "number_of_credit_requests_sent", &["S0-11", "S0-12", "S0-13"]),
+    ("MFC", "number_of_credit_responses_sent", &["S0-5"]),
+    ("MFC", "unconsumed_bytes", &["S0-4"]),
+    ("MFC", "waiting_bytes", &["S0-1"]),
+    ("MFC.printCredits", "balance", &["S0-2"]),
+    ("MFC.printCredits", "max", &["S0-8"]),
+    ("NAKACK2", "announcements", &["S1-3"]),
+    ("NAKACK2", "not_found", &["S0-22"]),
+    ("NAKACK2", "num_kept_messages", &["S0-21"]),
+    ("NAKACK2", "retransmissions", &["S1-6"]),
+    ("NAKACK2", "size_of_all_messages", &["S0-25"]),
+    ("NAKACK2", "xmit_reqs_sent", &["S1-11"]),
+    ("NAKACK2", "xmit_table_missing_messages", &["S0-20"]),
+    ("NAKACK2.printMessages", "low", &["S2-22"]),
+    ("NAKACK4", "unconsumed_own_messages", &["S0-17"]),
+    ("RSVP", "acks_delayed", &["S1-12"]),
+    ("RSVP", "callbacks_failed", &["S4-5"]),
+    ("RSVP", "flushes", &["S1-1"]),
+    ("RSVP", "pending_rsvp_requests", &["S1-9"]),
+    ("RSVP", "syncs", &["S4-1"]),
+    ("RSVP", "syncs_closed", &["S1-8"]),
+    ("RSVP", "syncs_timed_out", &["S1-10"]),
+    ("STABLE", "bytes", &["S0-24"]),
+    ("STABLE", "delta_reports_sent", &["S2-18"]),
+    ("STABLE", "named_reports_sent", &["S2-11"]),
+    ("STABLE", "retained_digests", &["S2-8", "S2-21"]),
+    ("STABLE", "retained_vectors", &["S2-20"]),
+    ("STABLE", "stable_discarded_unknown_base", &["S2-19"]),
+    ("STABLE", "stable_discarded_view_mismatch", &["S2-1"]),
+    ("STABLE", "stable_sent", &["S0-23", "S2-17"]),
+    ("STATE_TRANSFER", "states_sent", &["S2-12"]),
+];
+
 /// Ids of the requirements (see `catalogue`) that have no metric. They concern a message format, a
 /// setting or the result of an operation.
 const REQUIREMENTS_WITHOUT_METRIC: &[&str] = &[
@@ -55,39 +96,26 @@ const REQUIREMENTS_WITHOUT_METRIC: &[&str] = &[
 
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
-/// A table row: the layers (or the probe operation), the metric name and the requirements.
-struct Row {
-    layers: Vec<&'static str>,
-    name: &'static str,
-    requirements: Vec<&'static str>,
-}
-
-/// Returns the rows of all tables whose first column has this heading.
-fn rows(heading: &str) -> Vec<Row> {
-    let list = |cell: &'static str| -> Vec<&'static str> {
-        cell.split(',').map(|w| w.trim().trim_matches('`')).filter(|w| !w.is_empty()).collect()
-    };
-    let mut rows = Vec::new();
-    let mut inside = false;
+/// Returns each name in the first column of a table, paired with each layer or probe operation in
+/// the table's heading.
+fn listed() -> Vec<(&'static str, &'static str)> {
+    let quoted = |text: &'static str| text.split('`').skip(1).step_by(2);
+    let mut all = Vec::new();
+    let mut heading = "";
     for line in PAGE.lines() {
-        let cells: Vec<&'static str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        match cells[..] {
-            [first, ..] if first == heading => inside = true,
-            [layers, name, _meaning, _unit, requirements]
-                if inside && !layers.starts_with("--") =>
-            {
-                rows.push(Row {
-                    layers: list(layers),
-                    name: name.trim_matches('`'),
-                    requirements: list(requirements),
-                });
+        if line.starts_with('#') {
+            heading = line;
+        } else if let Some(names) = line.split('|').nth(1) {
+            for owner in quoted(heading) {
+                all.extend(quoted(names).map(|name| (owner, name)));
             }
-            [_, _, _, _, _] => {}
-            _ => inside = false,
         }
     }
-    assert!(!rows.is_empty(), "docs/reference/metrics.md has a table of {heading}");
-    rows
+    all
+}
+
+fn is_operation(owner: &str) -> bool {
+    owner.contains('.')
 }
 
 /// A group of a `chat` process and an in-process channel. `port` is the process's diagnostics port.
@@ -160,7 +188,6 @@ fn names(entry: &Value) -> BTreeSet<String> {
 
 #[test]
 fn metrics_page_lists_exactly_the_existing_metrics() {
-    let rows = rows("layer");
     let mut present = BTreeSet::new();
     for stack in STACKS {
         let pair = pair(stack);
@@ -175,9 +202,10 @@ fn metrics_page_lists_exactly_the_existing_metrics() {
             present.insert((layer, name));
         }
     }
-    let listed: BTreeSet<(String, String)> = rows
-        .iter()
-        .flat_map(|r| r.layers.iter().map(|l| ((*l).to_owned(), r.name.to_owned())))
+    let listed: BTreeSet<(String, String)> = listed()
+        .into_iter()
+        .filter(|(owner, _)| !is_operation(owner))
+        .map(|(layer, name)| (layer.to_owned(), name.to_owned()))
         .collect();
     let missing: Vec<_> = present.difference(&listed).map(|(l, n)| format!("{l} {n}")).collect();
     assert!(missing.is_empty(), "not in docs/reference/metrics.md:\n{}", missing.join("\n"));
@@ -212,12 +240,12 @@ fn per_member_values_are_readable_by_name() {
     pair.chat.find(TIMEOUT, |v| v["type"] == "message");
     let _ = &mut pair.events;
     let inspection = format!("{:?}", pair.inspect());
-    let rows = rows("operation");
-    let keys: BTreeSet<String> = rows.iter().map(|r| format!("op={}", r.layers[0])).collect();
+    let fields: Vec<_> = listed().into_iter().filter(|(owner, _)| is_operation(owner)).collect();
+    assert!(!fields.is_empty(), "docs/reference/metrics.md lists no operation");
+    let keys: BTreeSet<String> = fields.iter().map(|(op, _)| format!("op={op}")).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     let response = pair.probe(&keys);
-    for row in rows {
-        let (operation, field) = (row.layers[0], row.name);
+    for (operation, field) in fields {
         let text = response[operation].as_str().unwrap_or_default();
         let reported = text.split([' ', '\n']).any(|word| word.starts_with(&format!("{field}=")));
         assert!(reported, "{operation} does not report {field}: {text}");
@@ -237,12 +265,13 @@ fn per_member_values_are_readable_by_name() {
 
 #[test]
 fn quantitative_requirements_have_a_metric() {
-    let rows: Vec<Row> = rows("layer").into_iter().chain(rows("operation")).collect();
-    let named = |id: &str| rows.iter().any(|r| r.requirements.contains(&id));
-    for row in &rows {
-        for id in &row.requirements {
+    let listed = listed();
+    let named = |id: &str| REQUIREMENT_METRICS.iter().any(|(_, _, ids)| ids.contains(&id));
+    for &(owner, name, ids) in REQUIREMENT_METRICS {
+        assert!(listed.contains(&(owner, name)), "unknown metric {owner} {name}");
+        for id in ids {
             let known = catalogue::REQUIREMENTS.iter().any(|(known, _)| known == id);
-            assert!(known, "unknown requirement {id} listed for {}", row.name);
+            assert!(known, "unknown requirement {id} listed for {name}");
         }
     }
     for (id, description) in catalogue::REQUIREMENTS {

@@ -1,7 +1,7 @@
 //! Java processes that receive rgroups packets without being members: one in another cluster on the
 //! same ports, one that is still joining, and one bound to the port of a crashed rgroups member.
 //! They must be able to parse every packet, including the extensions that only rgroups members
-//! exchange (docs/reference/wire-extensions.md).
+//! exchange (docs/reference/wire-format.md).
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;

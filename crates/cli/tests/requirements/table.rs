@@ -1,9 +1,9 @@
-//! Generates `docs/reference/requirements.md`, and prints the report of a full-size run.
+//! Generates the requirement tables of `docs/reference/verification.md`, and prints the report of a
+//! full-size run.
 
 use crate::catalogue::{EXPERIMENTS, Experiment, REQUIREMENTS};
-use libtest_mimic::Failed;
+use crate::verification_page::check;
 use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The result of a test.
@@ -15,73 +15,30 @@ pub(crate) struct Outcome {
     pub(crate) amounts: Vec<String>,
 }
 
-const HEAD: &str = "\
-# Requirements
-
-This page lists each requirement with the tests that verify it. The groups are S0 (flow control),
-S1 (per-sender flush), S2 (digests) and S4 (synchronous messages). Each test is a function in
-`crates/cli/tests/requirements/`.
-
-Tests that need many seeds or large amounts of data run at a reduced size by default. To run them
-at full size:
-
-```sh
-RGROUPS_REQUIREMENTS=whole cargo test --profile swarm -p rgroups-cli --test requirements
-```
-
-This page is generated; do not edit it. To update it:
-
-```sh
-RGROUPS_REWRITE=1 cargo test -p rgroups-cli --test requirements page_is_up_to_date
-```
-
-| id | requirement | tests |
-|---|---|---|
-";
-
-const ROUTES_HEAD: &str = "
-## Raw messages, topics, fork channels and RPC
-
-The suite in `crates/rgroups/tests/api/routes/` repeats the requirements that an application can
-observe through the public API. Each test runs on every kind of route that it applies to:
-
-```sh
-cargo test -p rgroups --test api routes::
-```
-
-| test | requirements |
-|---|---|
-";
-
-const EXPERIMENTS_HEAD: &str = "
-## Experiments
-
-The behaviour of JGroups 5.5.6 was recorded once, with all members in one process. The listed tests
-assert the behaviour of rgroups.
-
-| id | scenario | JGroups 5.5.6 | rgroups | tests |
-|---|---|---|---|---|
-";
-
-/// Renders the page from the catalogue and the list of tests. The text does not depend on results.
-pub(crate) fn render(tests: &[(&'static str, &'static [&'static str])]) -> String {
+/// Checks the page against the catalogue and the list of tests. It does not depend on results.
+pub(crate) fn check_page(tests: &[(&'static str, &'static [&'static str])]) {
     let cell =
         |names: &[&str]| names.iter().map(|n| format!("`{n}`")).collect::<Vec<_>>().join("<br>");
-    let mut text = HEAD.to_owned();
+    let mut text = "| id | requirement | tests |\n|---|---|---|\n".to_owned();
     for (id, description) in REQUIREMENTS {
         let of_id = tests.iter().filter(|(_, ids)| ids.contains(id));
         let names: Vec<&str> = of_id.map(|(name, _)| *name).collect();
         let _ = writeln!(text, "| {id} | {description} | {} |", cell(&names));
     }
-    text += ROUTES_HEAD;
+    check("requirements", &text);
+
+    let mut text = "| test | requirements |\n|---|---|\n".to_owned();
     for module in ["flow_control", "sync_sends", "flush"] {
         text += &route_suite_rows(module);
     }
-    text += EXPERIMENTS_HEAD;
+    check("routes", &text);
+
+    let mut text =
+        "| id | scenario | JGroups 5.5.6 | rgroups | tests |\n|---|---|---|---|---|\n".to_owned();
     for Experiment { id, scenario, jgroups, rgroups, tests } in EXPERIMENTS {
         let _ = writeln!(text, "| {id} | {scenario} | {jgroups} | {rgroups} | {} |", cell(tests));
     }
-    text
+    check("experiments", &text);
 }
 
 /// Returns one row for each test in a module of the route suite that names its requirements.
@@ -129,18 +86,4 @@ pub(crate) fn grouped(n: u64) -> String {
         .map(|c| std::str::from_utf8(c).expect("digits"))
         .collect();
     groups.join(",")
-}
-
-/// Fails if the page on disk differs from `text`. With `RGROUPS_REWRITE` set, writes the page
-/// first.
-pub(crate) fn check_page(text: &str) -> Result<(), Failed> {
-    const PAGE: &str = "docs/reference/requirements.md";
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
-    if std::env::var_os("RGROUPS_REWRITE").is_some() {
-        std::fs::write(&path, text)?;
-    }
-    if std::fs::read_to_string(&path)? != text {
-        return Err(format!("{PAGE} is stale; regenerate it with RGROUPS_REWRITE=1").into());
-    }
-    Ok(())
 }

@@ -1,55 +1,48 @@
 //! Finds the existing tests and scenarios by scanning the source tree.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Maximum number of lines between a test attribute and its function.
 const MAX_ATTRIBUTE_LINES: usize = 4;
 
-/// Tests and scenarios by name, with the crates that contain them.
-pub(crate) struct Sources(BTreeMap<String, BTreeSet<&'static str>>);
+/// The names of all tests and scenarios.
+pub(crate) struct Sources(BTreeSet<String>);
 
 impl Sources {
     pub(crate) fn read() -> Self {
         let crates = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
-        let mut found = Self(BTreeMap::new());
+        let mut found = Self(BTreeSet::new());
         for name in ["core", "wire", "sim", "store", "rgroups", "cli", "dev"] {
-            found.search(&crates.join(name), name);
+            found.search(&crates.join(name));
         }
         found
     }
 
-    /// Returns the crates that have a test of this name, or `scenario` for a scenario.
-    pub(crate) fn locations(&self, name: &str) -> Option<Vec<&'static str>> {
-        self.0.get(name).map(|locations| locations.iter().copied().collect())
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.contains(name)
     }
 
-    fn search(&mut self, folder: &Path, location: &'static str) {
+    fn search(&mut self, folder: &Path) {
         for entry in std::fs::read_dir(folder).expect("the source tree is readable") {
             let path = entry.expect("the source tree is readable").path();
             if path.is_dir() {
-                self.search(&path, location);
+                self.search(&path);
                 continue;
             }
             let is_scenario = path.parent().is_some_and(|p| p.ends_with("tests/scenarios"));
             match path.extension().and_then(|e| e.to_str()) {
                 Some("rs") => {
                     let text = std::fs::read_to_string(&path).expect("the sources are text");
-                    for name in tests(&text) {
-                        self.add(name, location);
-                    }
+                    self.0.extend(tests(&text).into_iter().map(str::to_owned));
                 }
                 Some("txt") if is_scenario => {
                     let name = path.file_stem().and_then(|s| s.to_str()).expect("a name");
-                    self.add(name, "scenario");
+                    self.0.insert(name.to_owned());
                 }
                 Some(_) | None => {}
             }
         }
-    }
-
-    fn add(&mut self, name: &str, location: &'static str) {
-        self.0.entry(name.to_owned()).or_default().insert(location);
     }
 }
 

@@ -2,6 +2,10 @@
 //! matches it. `RGROUPS_REWRITE=1` regenerates the page.
 
 use rgroups::codes::ALL;
+use rgroups::rpc::{CallError, RpcError};
+use rgroups::security::Keyring;
+use rgroups::topic::{Gap, TopicError};
+use rgroups::{Channel, CloseError, Config, ConnectError, Diagnose, SendError, block_on};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -27,16 +31,39 @@ fn codes_in(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices("\"RG").filter_map(|(at, _)| text.get(at + 1..at + 7)).filter(code)
 }
 
+const HEAD: &str = "\
+# Error and warning codes
+
+The meaning of a code never changes. Parentheses give the equivalent JGroups code, and the
+[glossary](glossary.md) defines the terms.
+
+`RGROUPS_REWRITE=1 cargo test -p rgroups --test api codes::` generates this page.
+";
+
+fn area(code: &str) -> &'static str {
+    match &code[..4] {
+        "RG01" => "Configuration",
+        "RG02" => "Host and network",
+        "RG03" => "Joining and leaving",
+        "RG04" => "Sending and receiving",
+        "RG05" => "Security",
+        "RG06" => "State transfer",
+        "RG08" => "RPC",
+        "RG09" => "Coordination",
+        "RG10" => "JGroups-compatible maps",
+        _ => panic!("{code} belongs to no area"),
+    }
+}
+
 fn page() -> String {
-    let mut page = String::from(
-        "# Error and warning codes\n\nThe meaning of a code never changes. The third column gives \
-         the equivalent JGroups code, if there is one.\n\nGenerated from \
-         `crates/rgroups/src/types/codes.rs` by\n`RGROUPS_REWRITE=1 cargo test -p rgroups --test \
-         api codes::`; do not edit.\n\n| Code | Meaning | JGroups | Remedy |\n|---|---|---|---|\n",
-    );
-    for c in ALL {
-        let jgrp = c.jgrp.unwrap_or("");
-        let _ = writeln!(page, "| {} | {} | {jgrp} | {} |", c.code, c.meaning, c.remedy);
+    let mut page = HEAD.to_owned();
+    for codes in ALL.chunk_by(|a, b| area(a.code) == area(b.code)) {
+        let _ = writeln!(page, "\n## {}\n", area(codes[0].code));
+        page += "| Code | Meaning | Remedy |\n|---|---|---|\n";
+        for c in codes {
+            let jgrp = c.jgrp.map(|jgrp| format!(" ({jgrp})")).unwrap_or_default();
+            let _ = writeln!(page, "| {}{jgrp} | {} | {} |", c.code, c.meaning, c.remedy);
+        }
     }
     page
 }
@@ -69,4 +96,27 @@ fn errors_page_is_up_to_date() {
     }
     let actual = std::fs::read_to_string(&file).unwrap_or_default();
     assert_eq!(actual, page(), "run with RGROUPS_REWRITE=1");
+}
+
+#[test]
+fn errors_returned_from_main_show_their_message_code_and_hint() {
+    #[track_caller]
+    fn check(error: impl Diagnose) {
+        let hint = error.hint().expect("the error has a hint");
+        let expected = format!("{error} [{}]\n  hint: {hint}", error.code());
+        let returned: Box<dyn std::error::Error> = error.into();
+        assert_eq!(format!("{returned:?}"), expected);
+    }
+    let typo = Config::udp().set("UDP", "bind_prot", "1").expect_err("no such attribute");
+    check(typo.clone());
+    check(ConnectError::from(typo));
+    check(Keyring::from_file("missing.key").expect_err("no such file"));
+    check(SendError::NoRsvp);
+    check(TopicError::from(SendError::NoRsvp));
+    check(CallError::<String>::from(RpcError::from(SendError::NoRsvp)));
+    check(CloseError::Abandoned { running: 1 });
+    check(Gap::Separated);
+    let channel = block_on(Channel::builder(Config::in_process()).join("codes")).expect("joins");
+    check(block_on(channel.counter("c").get()).expect_err("no store"));
+    assert_eq!(format!("{:?}", CallError::Handler(7)), "the RPC handler failed: 7 [RG0807]");
 }

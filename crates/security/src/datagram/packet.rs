@@ -1,4 +1,4 @@
-//! The wire format of sealed datagrams (docs/reference/wire-extensions.md).
+//! The wire format of sealed datagrams (docs/reference/wire-format.md).
 //!
 //! | bytes | field |
 //! |---|---|

@@ -84,7 +84,7 @@ fn send(now: Time, sender: &mut Host, receiver: &mut Host, text: &str) -> Bytes 
     packet
 }
 
-/// The vector was computed from docs/reference/wire-extensions.md with Python's `cryptography`.
+/// The vector was computed from docs/reference/wire-format.md with Python's `cryptography`.
 #[test]
 fn packet_matches_an_independent_implementation() {
     let key = ClusterKey::from_bytes(std::array::from_fn(|i| i as u8));

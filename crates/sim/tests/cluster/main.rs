@@ -30,5 +30,6 @@ mod state_streaming;
 mod state_transfer;
 mod tail_checks;
 mod tail_repair;
+mod verification_page;
 mod view_change_cost;
 mod view_synchrony;

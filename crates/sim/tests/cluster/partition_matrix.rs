@@ -3,7 +3,7 @@
 //! pass all oracles.
 //!
 //! By default every eleventh case runs. `RGROUPS_WHOLE_MATRIX=1` runs all cases and compares the
-//! result with `docs/reference/partition-matrix.md`; `RGROUPS_REWRITE=1` regenerates that page.
+//! result with `docs/reference/verification.md`; `RGROUPS_REWRITE=1` regenerates its table.
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
@@ -46,6 +46,15 @@ enum Crash {
     OnLarger,
 }
 
+/// The faults that are applied to each partition.
+const KINDS: [(DropDirection, Crash); 5] = [
+    (DropDirection::Both, Crash::None),
+    (DropDirection::Both, Crash::OnSmaller),
+    (DropDirection::Both, Crash::OnLarger),
+    (DropDirection::FromSmaller, Crash::None),
+    (DropDirection::ToSmaller, Crash::None),
+];
+
 struct Case {
     smaller: Vec<&'static str>,
     larger: Vec<&'static str>,
@@ -64,14 +73,7 @@ fn cases() -> Vec<Case> {
         if smaller.len() >= larger.len() {
             continue;
         }
-        let kinds = [
-            (DropDirection::Both, Crash::None),
-            (DropDirection::Both, Crash::OnSmaller),
-            (DropDirection::Both, Crash::OnLarger),
-            (DropDirection::FromSmaller, Crash::None),
-            (DropDirection::ToSmaller, Crash::None),
-        ];
-        for (cut, crash) in kinds {
+        for (cut, crash) in KINDS {
             all.push(Case { smaller: smaller.clone(), larger: larger.clone(), cut, crash });
         }
     }
@@ -123,8 +125,8 @@ fn run_traffic(c: &mut Cluster, duration: Duration) {
     }
 }
 
-/// The result of one case, as a row of the table.
-struct Row {
+/// The result of one case.
+struct Outcome {
     /// Number of view installations, summed over all members.
     views: usize,
     /// Time from the heal until all members share one view.
@@ -132,7 +134,7 @@ struct Row {
     problems: Vec<String>,
 }
 
-fn run(case: &Case, udp: bool, seed: u64) -> Row {
+fn run(case: &Case, udp: bool, seed: u64) -> Outcome {
     let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(seed, plan(udp)) });
     c.form(&NAMES);
     run_traffic(&mut c, SECOND * 5);
@@ -179,7 +181,7 @@ fn run(case: &Case, udp: bool, seed: u64) -> Row {
     let views =
         c.history().entries.iter().filter(|f| matches!(f.event, EventKind::View(_))).count();
     problems.extend(oracle::check_all(c.history(), &conditions()).iter().map(ToString::to_string));
-    Row { views, convergence, problems }
+    Outcome { views, convergence, problems }
 }
 
 /// Returns whether all cases run, which is needed to generate the page.
@@ -192,71 +194,48 @@ fn stride() -> usize {
     if whole_matrix() { 1 } else { 11 }
 }
 
-/// Runs the cases for one transport. Returns the Markdown table and the failures.
+/// Runs the cases for one transport. Returns a table row for each kind of case, and the failures.
 fn matrix(udp: bool) -> (String, Vec<String>) {
     let (mut table, mut failures) = (String::new(), Vec::new());
     let transport = if udp { "UDP" } else { "TCP" };
-    let _ = writeln!(table, "| {transport}: partition | cut | crash | views | convergence |");
-    let _ = writeln!(table, "|---|---|---|---|---|");
-    for (i, case) in cases().iter().enumerate().step_by(stride()) {
-        let row = run(case, udp, 100 + i as u64);
-        let victim = match case.crash {
+    for (cut, crash) in KINDS {
+        let victim = match crash {
             Crash::None => "none",
             Crash::OnSmaller => "smaller side",
             Crash::OnLarger => "larger side",
         };
-        let partition = format!("{} / {}", case.smaller.join(""), case.larger.join(""));
-        let cut = case.cut.label();
-        let views = row.views;
-        let seconds = row.convergence.as_secs_f64();
-        let line = format!("| {partition} | {cut} | {victim} | {views} | {seconds:.1} s |");
-        failures.extend(row.problems.iter().map(|f| format!("{transport} {line} {f}")));
-        let _ = writeln!(table, "{line}");
+        let kind = format!("{transport} | {} | {victim}", cut.label());
+        let (mut views, mut seconds) = (0, Vec::new());
+        let selected = cases().into_iter().enumerate().step_by(stride());
+        for (i, case) in selected.filter(|(_, case)| (case.cut, case.crash) == (cut, crash)) {
+            let outcome = run(&case, udp, 100 + i as u64);
+            let partition = format!("{} / {}", case.smaller.join(""), case.larger.join(""));
+            failures.extend(outcome.problems.iter().map(|p| format!("{kind} | {partition}: {p}")));
+            views += outcome.views;
+            seconds.push(outcome.convergence.as_secs_f64());
+        }
+        let mean = seconds.iter().sum::<f64>() / seconds.len() as f64;
+        let slowest = seconds.into_iter().fold(0.0, f64::max);
+        let _ = writeln!(table, "| {kind} | {views} | {mean:.3} | {slowest:.3} |");
     }
     (table, failures)
 }
+
+const HEAD: &str = "\
+| transport | packets dropped | crash | views | mean | slowest |
+|---|---|---|---|---|---|
+";
 
 #[test]
 fn every_partition_heals() {
     let (udp, mut failures) = matrix(true);
     let (tcp, more) = matrix(false);
     failures.extend(more);
-    println!("{udp}\n{tcp}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     if whole_matrix() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/partition-matrix.md");
-        let text = format!("{INTRODUCTION}\n{udp}\n{tcp}");
-        if std::env::var_os("RGROUPS_REWRITE").is_some() {
-            std::fs::write(path, text).expect("failed to write the page");
-        } else {
-            let page = std::fs::read_to_string(path).expect("failed to read the page");
-            assert!(page == text, "{path} is stale; run with RGROUPS_REWRITE=1");
-        }
+        crate::verification_page::check("partitions", &format!("{HEAD}{udp}{tcp}"));
     }
 }
-
-const INTRODUCTION: &str = "# Partition matrix
-
-The outcome of every partition of five members into two sides, measured in the simulator. This page
-is generated; do not edit it. To regenerate it, run:
-
-```sh
-RGROUPS_REWRITE=1 cargo test --release -p rgroups-sim --test cluster partition_matrix::
-```
-
-The members run the UDP or TCP preset with a failure detection timeout of 5 s,
-and multicast continuously. The partition lasts 20 s. In cases with a crash, a
-member crashes 8 s into the partition.
-
-- Column `cut`: the direction in which packets are dropped.
-- Column `crash`: the side on which a member crashes.
-- Column `views`: the number of view installations, summed over all members.
-- Column `convergence`: the time from the end of the partition until all members share a view.
-
-The test fails if convergence takes longer than 15 s or
-if an oracle reports a violation. By default, and in CI, it runs every eleventh case.
-`RGROUPS_WHOLE_MATRIX=1` runs all cases and also fails if this page is stale.
-";
 
 #[test]
 fn five_members_have_fifteen_partitions() {

@@ -144,14 +144,16 @@ fn every_kind_has_a_vector() {
 
 #[test]
 fn reference_lists_every_kind() {
-    let page = include_str!("../../../../docs/reference/wire-extensions.md");
+    let page = include_str!("../../../../docs/reference/wire-format.md");
     for (extension, _) in vectors() {
         let kind = extension.kind();
         let number = extension.to_contents()[1];
         let owner = kind.owner.name().expect("a known protocol");
-        let role = format!("{:?}", kind.role).to_lowercase();
-        let row = format!("| {number} | `{}` | {owner} | {role} |", kind.name);
-        assert!(page.contains(&row), "missing row: {row}");
+        let row = page.lines().find(|line| line.starts_with(&format!("| {owner} |")));
+        let column = if kind.role == rgroups_wire::envelope::Role::Control { 2 } else { 3 };
+        let cell = row.and_then(|row| row.split('|').nth(column)).unwrap_or_default();
+        let entry = format!("{number} `{}`", kind.name);
+        assert!(cell.split(',').any(|listed| listed.trim() == entry), "{owner} lacks {entry}");
     }
 }
 

@@ -4,7 +4,7 @@
 //! member can also skip messages when it installs a merged view that their sender never installs.
 //! In both cases the member has missed the message but stays in the sender's view, so the sender
 //! would wait indefinitely. The sender therefore sends a probe, which asks the member whether it
-//! has missed the message (docs/reference/wire-extensions.md).
+//! has missed the message (docs/reference/wire-format.md).
 
 use super::Rsvp;
 use super::coverage::Coverage;

@@ -1,7 +1,7 @@
 //! The guarantees that raw messages, topics, fork channels and RPC share.
 //!
 //! `flow_control`, `sync_sends` and `flush` run each requirement on every kind of route that it
-//! applies to. Their `Requirements:` lines are listed in `docs/reference/requirements.md`.
+//! applies to. Their `Requirements:` lines are listed in `docs/reference/verification.md`.
 
 mod flow_control;
 mod flush;

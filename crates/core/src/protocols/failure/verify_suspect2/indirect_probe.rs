@@ -1,5 +1,5 @@
 //! Probes a suspect through other members. Only members with the verification capability take part
-//! (docs/reference/wire-extensions.md).
+//! (docs/reference/wire-format.md).
 //!
 //! A helper sends `AreYouDead` to the suspect on behalf of the requester and reports a response,
 //! which shows that only the path between the requester and the suspect has failed.

@@ -1,5 +1,5 @@
 //! The wire format of probes, their responses and packet segments
-//! (docs/reference/wire-extensions.md).
+//! (docs/reference/wire-format.md).
 //!
 //! All three are messages with the round-trip request or response of JGroups' `TpHeader`.
 
