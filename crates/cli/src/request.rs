@@ -81,7 +81,7 @@ fn call(method: &str, args: &[String]) -> Result<ValueCall, Failure> {
 }
 
 async fn request(a: &RequestArgs, call: Request, json: bool, ch: &Channel) -> Result<u8, Failure> {
-    members::wait_for(a.members, a.join.timeout, ch).await?;
+    members::wait_for(a.members, a.join.join_timeout, ch).await?;
     let to = match &a.to {
         Some(name) => Targets::from(members::resolve(ch, name).await?),
         None => {
@@ -89,12 +89,10 @@ async fn request(a: &RequestArgs, call: Request, json: bool, ch: &Channel) -> Re
             a.role.clone().map_or(Targets::All, Targets::Role)
         }
     };
-    let options = CallOptions {
-        wait: a.wait.into(),
-        timeout: a.within,
-        headers: a.headers.to_headers(),
-        ..CallOptions::default()
-    };
+    let options = CallOptions::default()
+        .with_wait(a.wait.into())
+        .with_timeout(a.timeout)
+        .with_headers(a.headers.to_headers());
     let responses = call.invoke(ch, to, options).await;
     let responses =
         responses.map_err(|e| Failure::run(format!("request failed: {e}")).coded(e.code()))?;

@@ -1,7 +1,7 @@
 //! A custom discovery provider. With `DIR_PING`, each member writes its address to a file in a shared
 //! directory, and finds the others by listing it.
 //!
-//! Run it with `cargo run --example custom_discovery`.
+//! Run it with `cargo run -p rgroups --features unstable --example custom_discovery`.
 
 use rgroups::discovery::{Discovery, DiscoveryProvider, MemberRecord, ProviderError};
 use rgroups::protocol::{ProtId, Protocol, ProtocolFactory, attributes};

@@ -1,7 +1,7 @@
 //! A custom protocol with a header and an attribute. `ZONE` labels outgoing messages with the
 //! member's zone, and counts the received ones that crossed zones.
 //!
-//! Run it with `cargo run --example custom_protocol`.
+//! Run it with `cargo run -p rgroups --features unstable --example custom_protocol`.
 
 use rgroups::protocol::{
     Batch, CustomHeader, Cx, Decode, Decoded, DropReason, Encode, Flow, Interests, Message, ProtId,

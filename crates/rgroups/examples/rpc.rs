@@ -33,7 +33,7 @@ async fn join(name: &str) -> Result<Channel, ConnectError> {
         .serve(SHARE, move |_, ()| std::future::ready(Ok(share.load(Ordering::Relaxed))))
         // A nested RPC: this handler responds after all members have responded to it.
         .serve(SUM, |caller, ()| async move {
-            let options = CallOptions { timeout: caller.remaining(), ..CallOptions::default() };
+            let options = CallOptions::default().with_timeout(caller.remaining());
             let shares = caller.channel().call_many(Targets::All, SHARE, &(), options).await;
             let shares = shares.map_err(|e| e.to_string())?.all_ok().map_err(|e| e.to_string())?;
             Ok(shares.iter().map(|(_, share)| share).sum())

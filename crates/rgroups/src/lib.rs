@@ -1,4 +1,8 @@
 #![deny(unsafe_code)]
+// This lint finds unstable types in stable signatures.
+#![warn(unnameable_types)]
+// Unstable types are declared `pub`, and exported only with their feature.
+#![cfg_attr(not(feature = "unstable"), allow(unreachable_pub))]
 //! Clustering and reliable group communication, wire-compatible with
 //! [JGroups](http://www.jgroups.org) 5.5.
 //!
@@ -30,8 +34,8 @@
 //! ```
 //!
 //! For three processes on a network, use [`Config::udp`] or [`ChannelBuilder::seeds`], and
-//! `voters(3)`. The guide starts at
-//! [building a service](https://github.com/rgroups/rgroups/blob/main/docs/guide/building-a-service.md).
+//! `voters(3)`. The guide starts with a
+//! [tutorial](https://github.com/rgroups/rgroups/blob/main/docs/guide/tutorial.md).
 //!
 //! # Overview
 //!
@@ -61,23 +65,36 @@
 //!   Read every [`Subscription`](topic::Subscription) and [`Events`], or drop it.
 //! - RPC handlers and leader jobs run on the caller's tokio runtime. So do the protocols, but a
 //!   standby thread takes over if it stalls ([`Driver`]), so that heartbeats are never delayed.
-//!   Programs without a runtime can use [`block_on`] or [`blocking`].
+//!   Programs without a runtime can use [`block_on`].
 //! - Logging uses `tracing`: one record per view, warnings about slow members and operations, and
 //!   no record per message.
 //! - The [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) page
 //!   lists every guarantee, with its limits and the signal of each.
+//!
+//! # Stability
+//!
+//! The cargo feature `unstable` adds items that expose the implementation, and that may change in any
+//! release. To read their documentation, enable it and run `cargo doc -p rgroups`.
+//!
+//! - Custom layers and backends: the modules `protocol` and `discovery`, and AUTH tokens.
+//! - Decoders of Java classes: `ChannelBuilder::decoders`, and the reader and writer of [`streamable`].
+//! - What the `rgroups` command uses for diagnosis, such as `Channel::inspect` and `Config::explain`.
 
-pub mod blocking;
 mod channel;
 pub mod codec;
 mod config;
 mod coop;
 mod diag;
+#[cfg(feature = "unstable")]
 pub mod discovery;
+#[cfg(not(feature = "unstable"))]
+#[allow(unused_imports, reason = "the module exports them with the feature")]
+mod discovery;
 mod driver;
 mod log;
 mod net;
 mod panic;
+#[cfg(feature = "unstable")]
 pub mod protocol;
 pub mod security;
 mod services;
@@ -88,22 +105,16 @@ mod types;
 mod watch;
 
 pub use channel::events::Events;
-pub use channel::receiver::{Failed, Receiver};
 pub use channel::{
-    AckOptions, Admin, Channel, ChannelBuilder, Driver, Pump, RoleViews, SyncEnd, SyncLevel,
-    SyncOutcome, TrySend, Views,
+    AckOptions, Channel, ChannelBuilder, Driver, Pump, RoleViews, SyncEnd, SyncLevel, SyncOutcome,
+    Views,
 };
-pub use config::{Config, ConfigLoader, Setting, StackFile, presets, registry};
+pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
 pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
 pub use driver::{Event, Step};
-pub use net::bind::{
-    BIND_VARIABLE, BindChoice, BindOrigin, IpVersion, NetInterface, NoBindAddress,
-    choose_bind_addr, interfaces,
-};
 pub use rgroups_core::Endpoint;
-pub use rgroups_core::plan::Tier;
 pub use rgroups_core::types::metadata::MetadataError;
 #[cfg(feature = "store")]
 pub use services::coordination::{
@@ -118,28 +129,63 @@ pub use services::monitor::{Health, Monitor};
 pub use services::observer::{ObservedView, Observer};
 pub use services::{fork, rpc, topic};
 pub use types::address::Address;
-pub use types::codes;
-pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};
+pub use types::config_report::ConfigReport;
+pub use types::diagnose::Diagnose;
 pub use types::error::{
-    CloseError, ConfigError, ConnectError, Diagnose, ObserveError, SendError, TrySendError,
+    CloseError, ConfigError, ConnectError, ObserveError, SendError, TrySendError,
 };
 pub use types::eviction::{EvictError, Evicted, Eviction};
 pub use types::headers::Headers;
-pub use types::member_report::{
-    Availability, Directions, MemberReport, NotReady, PeerReport, Removal, StoreReport, ViewChange,
-};
+pub use types::member_report::{Availability, NotReady};
 pub use types::message::{Flags, Message, ObjectValue, Payload};
 pub use types::state_error::{StateAttempt, StateError};
-pub use types::stats::{
-    Credit, ForeignTraffic, Gauges, Inspection, SendWindow, Stability, Stats, Suspicion, Window,
-};
+pub use types::stats::{Gauges, SendWindow, Stats};
 pub use types::view::{View, ViewDiff, ViewId};
+
+#[cfg(feature = "unstable")]
+pub use channel::Admin;
+#[cfg(feature = "unstable")]
+pub use config::{Setting, StackFile, presets, registry};
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use net::bind::BindChoice;
+#[cfg(feature = "unstable")]
+pub use net::bind::{
+    BIND_VARIABLE, BindOrigin, IpVersion, NetInterface, NoBindAddress, choose_bind_addr, interfaces,
+};
+#[cfg(feature = "unstable")]
+pub use net::sockopt::{report_refusal_immediately, set_dont_fragment};
+#[cfg(feature = "unstable")]
+pub use rgroups_core::plan::Tier;
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use types::codes;
+#[cfg(feature = "unstable")]
+pub use types::config_report::Location;
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use types::config_report::{Diagnostic, Severity};
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use types::member_report::{
+    Directions, MemberReport, PeerReport, Removal, StoreReport, ViewChange,
+};
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use types::stats::{Credit, Inspection};
+#[cfg(feature = "unstable")]
+pub use types::stats::{ForeignTraffic, Stability, Suspicion, Window};
 
 /// Runs the examples of the README and the guide as doctests.
 #[cfg(all(doctest, feature = "_guide"))]
 mod guide {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
+    #[doc = include_str!("../../../docs/guide/tutorial.md")]
+    struct Tutorial;
+    #[doc = include_str!("../../../docs/guide/recipes/presence.md")]
+    struct Presence;
+    #[doc = include_str!("../../../docs/guide/recipes/shard-ownership.md")]
+    struct ShardOwnership;
+    #[doc = include_str!("../../../docs/guide/recipes/singleton-job.md")]
+    struct SingletonJob;
+    #[doc = include_str!("../../../docs/guide/recipes/state-machine.md")]
+    struct StateMachine;
     #[doc = include_str!("../../../docs/guide/building-a-service.md")]
     struct BuildingAService;
     #[doc = include_str!("../../../docs/guide/configuration.md")]

@@ -20,7 +20,10 @@
 //! See <https://github.com/rgroups/rgroups/blob/main/docs/guide/security.md>, and
 //! <https://github.com/rgroups/rgroups/blob/main/SECURITY.md> for the threat model.
 
+#[cfg(feature = "unstable")]
 pub use rgroups_core::Rejection;
-#[cfg(feature = "encrypt")]
+#[cfg(all(feature = "encrypt", feature = "unstable"))]
 pub use rgroups_security::jgroups::{AuthPeer, Authenticator, auth_protocol};
-pub use rgroups_security::{ClusterKey, KeyError, KeyId, Keyring, key_file};
+#[cfg(feature = "unstable")]
+pub use rgroups_security::key_file;
+pub use rgroups_security::{ClusterKey, KeyError, KeyId, Keyring};

@@ -196,7 +196,7 @@ fn synchronous_send_from_the_reading_task_completes() {
 fn mutually_blocked_synchronous_sends_time_out() {
     let members = cluster(&config(Kind::InProcess), 2);
     let addresses: Vec<_> = members.iter().map(|m| m.ch.address()).collect();
-    let sync = AckOptions { timeout: Some(Duration::from_secs(1)), ..AckOptions::default() };
+    let sync = AckOptions::default().with_timeout(Duration::from_secs(1));
     let wait = |m: &Member| {
         let (ch, sync) = (m.ch.clone(), sync.clone());
         thread::spawn(move || block_on(ch.send_and_wait(Message::multicast("x"), sync)))

@@ -43,7 +43,7 @@ async fn interleave(sender: &Channel, send_small: impl AsyncFn()) {
         busy.publish(&large).await.expect("published");
         busy.publish(&large).await.expect("published");
     }
-    let options = AckOptions { timeout: Some(TIMEOUT), ..Default::default() };
+    let options = AckOptions::default().with_timeout(TIMEOUT);
     assert!(busy.publish_and_wait_with(&large, options).await.expect("published").is_complete());
 }
 
@@ -67,7 +67,7 @@ fn between_rpc_responses(kind: Kind) {
             if sends_small {
                 server.send(Message::unicast(caller.address(), "x")).await.expect("sent");
             }
-            let options = CallOptions { timeout: TIMEOUT, ..Default::default() };
+            let options = CallOptions::default().with_timeout(TIMEOUT);
             caller.call_bytes(server.address(), "large", "", options).await.expect("answered");
         }
     };

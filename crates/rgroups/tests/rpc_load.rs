@@ -108,7 +108,7 @@ fn call_at_full_speed(
             scope.spawn(|| {
                 while Instant::now() < until {
                     let n = next.fetch_add(1, Ordering::Relaxed);
-                    let options = CallOptions { timeout: DEADLINE, ..CallOptions::default() };
+                    let options = CallOptions::default().with_timeout(DEADLINE);
                     let began = Instant::now();
                     let results = block_on(channel.call_many(Targets::All, WORK, &n, options));
                     let took = began.elapsed();
@@ -174,7 +174,7 @@ impl Observations {
 
     /// Compares the results with the requests that the members report as executed.
     fn compare(&mut self, channel: &Channel, names: &HashMap<Address, String>) {
-        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(TIMEOUT);
         let all = block_on(channel.call_many(Targets::All, DONE, &(), options));
         let all = all.expect("sent").all_ok().expect("all surviving members respond");
         for (member, (bits, duplicates)) in all {

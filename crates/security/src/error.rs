@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// An error of a [`Keyring`](crate::Keyring) or a key file. Its text never contains a key.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
     /// A key file could not be read or written.
@@ -51,6 +51,19 @@ pub enum KeyError {
     /// The operating system did not provide random bytes or a thread.
     #[error("failed to {0}")]
     System(String),
+}
+
+/// The error code of a [`KeyError`].
+pub const KEY_ERROR_CODE: &str = "RG0501";
+/// The hint of a [`KeyError`].
+pub const KEY_ERROR_HINT: &str =
+    "`rgroups keygen FILE` creates a key file, and `rgroups key` edits one";
+
+/// Formats the error as the crate `rgroups` formats its own, for a `main` that returns it.
+impl std::fmt::Debug for KeyError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self} [{KEY_ERROR_CODE}]\n  hint: {KEY_ERROR_HINT}")
+    }
 }
 
 /// The reason why a datagram or a connection was rejected.

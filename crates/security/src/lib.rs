@@ -25,7 +25,7 @@ mod reload;
 mod service;
 pub mod stream;
 
-pub use error::{KeyError, Rejected};
+pub use error::{KEY_ERROR_CODE, KEY_ERROR_HINT, KeyError, Rejected};
 pub use key::{ClusterKey, KeyId};
 pub use keyring::Keyring;
 pub use service::Service;

@@ -32,11 +32,11 @@ pub(super) async fn run(
 
 async fn open(a: &MapArgs) -> Result<(Channel, ReplicatedMap), Failure> {
     let (cluster, options) = (&a.shared.cluster, &a.shared.join);
-    let config = join::config(options.transport, &options.hosts, &options.stack)?;
+    let config = options.connection.config()?;
     let builder = join::builder_with(options, config)?.administrative();
     // The stack must match the group's, so it decides whether changes are totally ordered.
-    let opening = ReplicatedMap::builder(builder).timeout(a.within).unordered().open(cluster);
-    match tokio::time::timeout(options.timeout, opening).await {
+    let opening = ReplicatedMap::builder(builder).timeout(a.timeout).unordered().open(cluster);
+    match tokio::time::timeout(options.join_timeout, opening).await {
         Ok(Ok(map)) => Ok((map.channel().clone(), map)),
         Ok(Err(MapError::Connect(e))) => Err(join::connect_failure(cluster, &e)),
         Ok(Err(e)) => Err(e.into()),
@@ -77,11 +77,11 @@ async fn watch(ch: &Channel, map: &ReplicatedMap, out: Printer) -> Result<u8, Fa
                 );
                 out.event("merged", json!({"survivors": names(survivors), "lost": lost}), &text);
             }
-            MapEvent::Diverged { members, why } => {
+            MapEvent::Diverged { members, reason } => {
                 let of = output::escaped(&names(members).join(", "));
                 let text =
-                    format!("** the map replicas of {of} may differ: {}", output::escaped(why));
-                out.event("diverged", json!({"members": names(members), "why": why}), &text);
+                    format!("** the map replicas of {of} may differ: {}", output::escaped(reason));
+                out.event("diverged", json!({"members": names(members), "why": reason}), &text);
             }
             other => out.other(other),
         }

@@ -13,12 +13,12 @@ use serde_json::json;
 
 pub(super) async fn run(a: &MapArgs, action: Action<Cbor>, out: Printer) -> Result<u8, Failure> {
     host_cluster::run(&a.shared, async |ch| {
-        let mut map = ch.map::<Cbor, Cbor>(&a.map).timeout(a.within);
+        let mut map = ch.map::<Cbor, Cbor>(&a.map).timeout(a.timeout);
         if let Some(ttl) = a.ttl {
             map = map.with_ttl(ttl);
         }
         let restricted =
-            |prefix: &str| ch.map::<String, Cbor>(&a.map).timeout(a.within).with_prefix(prefix);
+            |prefix: &str| ch.map::<String, Cbor>(&a.map).timeout(a.timeout).with_prefix(prefix);
         match (action, &a.prefix) {
             (Action::Get(key), _) => Ok(out.value(map.get(&key).await?.as_ref().map(to_json))),
             (Action::Put(key, value), _) => Ok(map.put(key, value).await.map(|_| 0)?),
@@ -65,9 +65,9 @@ where
                 let text = "** state was lost: acknowledged writes may be missing";
                 out.event("state_lost", json!({}), text);
             }
-            MapEvent::Undecodable { why } => {
-                let text = format!("** a changed entry is not valid CBOR: {why}");
-                out.event("undecodable", json!({"why": why}), &text);
+            MapEvent::Undecodable { reason } => {
+                let text = format!("** a changed entry is not valid CBOR: {reason}");
+                out.event("undecodable", json!({"why": reason}), &text);
             }
             other => out.other(&other),
         }

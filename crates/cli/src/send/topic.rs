@@ -77,7 +77,7 @@ pub(super) async fn publish(
         members,
         awaited,
         unicast: to.is_some(),
-        confirm_timeout: args.confirm,
+        confirm_timeout: args.timeout,
     })
 }
 
@@ -88,7 +88,9 @@ fn ack_options(args: &SendArgs, to: Option<Address>) -> Option<AckOptions> {
         AckLevel::Contiguous => SyncLevel::OnContiguous,
         AckLevel::Deliver => SyncLevel::OnDeliver,
     };
-    Some(AckOptions { level, timeout: Some(args.confirm), to: to.map(|member| vec![member]) })
+    let mut options = AckOptions::default().with_level(level).with_timeout(args.timeout);
+    options.to = to.map(|member| vec![member]);
+    Some(options)
 }
 
 /// Returns the failure of a message that flow control did not admit in time.

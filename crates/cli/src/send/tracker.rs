@@ -59,7 +59,7 @@ impl Tracker {
         let mut task = Task {
             ch: ch.clone(),
             to,
-            timeout: args.confirm,
+            timeout: args.timeout,
             // Whether the input is standard input, which may pause between messages.
             input_can_idle: matches!(input, Input::Lines(_)),
             sent: Arc::clone(&sent),
@@ -130,7 +130,7 @@ impl Task {
             let probes_before = self.pending.len();
             self.apply_latest_view(true);
             if self.view.members().len() < args.members {
-                members::wait_for(args.members, args.join.timeout, &self.ch).await?;
+                members::wait_for(args.members, args.join.join_timeout, &self.ch).await?;
             } else if self.pending.len() == probes_before {
                 self.recipients.begin();
                 return Ok(());
@@ -199,7 +199,7 @@ impl Task {
         }
         let (ch, probe) = (self.ch.clone(), confirmation::probe(member));
         let sync =
-            AckOptions { level: SyncLevel::OnDeliver, timeout: Some(self.timeout), to: None };
+            AckOptions::default().with_level(SyncLevel::OnDeliver).with_timeout(self.timeout);
         self.pending.spawn(async move { (None, ch.send_and_wait(probe, sync).await) });
     }
 

@@ -91,7 +91,7 @@ impl Pair {
 
     /// Calls the Java member from the Rust member.
     fn rust_calls(&self, call: ValueCall) -> Result<ObjectValue, RpcError> {
-        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(TIMEOUT);
         let rows =
             block_on(self.channel.call_values(self.j, call, options)).expect("the RPC is sent");
         rows.of(self.j).cloned().expect("one row for one member")
@@ -202,7 +202,7 @@ fn group_rpc_has_results_from_older_java_and_rust() {
 
 fn call_the_group(releases: &[&'static str]) {
     on_every_pair(releases, |_, pair| {
-        let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(TIMEOUT);
         let add = ValueCall::new("add").arg(20).arg(22);
         let rows = block_on(pair.channel.call_values(vec![pair.j, pair.r], add, options.clone()));
         let both = vec![(pair.j, ObjectValue::Int(42)), (pair.r, ObjectValue::Int(42))];

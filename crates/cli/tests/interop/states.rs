@@ -3,7 +3,9 @@
 use crate::member::{single_payload_summary, test_payload};
 use crate::peer::{Peer, TIMEOUT};
 use crate::test_group::TestGroup;
-use rgroups::{Address, Config, Event, StatePart, StateReader, StateResponder, block_on, blocking};
+use rgroups::{
+    Address, Channel, Config, Event, Events, StatePart, StateReader, StateResponder, block_on,
+};
 use std::time::{Duration, Instant};
 
 const SIZE: usize = 9_000_000;
@@ -20,13 +22,10 @@ fn for_each_stack(mut test: impl FnMut(TestGroup)) {
 }
 
 /// Connects an in-process Rust member that fetches the state when it joins.
-fn join_with_state(
-    world: &TestGroup,
-    name: &str,
-) -> (blocking::Channel, blocking::Events, StateReader) {
+fn join_with_state(world: &TestGroup, name: &str) -> (Channel, Events, StateReader) {
     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
-    let builder = rgroups::Channel::builder(config).name(name);
-    blocking::connect_with_state_stream(builder, &world.cluster, TIMEOUT).expect("joins")
+    let builder = Channel::builder(config).name(name);
+    block_on(builder.connect_with_state_stream(&world.cluster, TIMEOUT)).expect("joins")
 }
 
 fn read(reader: &mut StateReader) -> (Option<Address>, Vec<u8>) {
@@ -67,13 +66,13 @@ fn java_provides_state_to_rust() {
             Event::Message(m) => m.text() == Some("after"),
             _ => false,
         };
-        assert!(events.any(after), "delivery continues");
+        assert!(std::iter::from_fn(|| block_on(events.next())).any(after), "delivery continues");
     });
 }
 
-fn on_state_request(events: blocking::Events, provide: impl Fn(StateResponder) + Send + 'static) {
+fn on_state_request(mut events: Events, provide: impl Fn(StateResponder) + Send + 'static) {
     std::thread::spawn(move || {
-        for ev in events {
+        while let Some(ev) = block_on(events.next()) {
             if let Event::StateRequested(r) = ev {
                 provide(r);
             }
@@ -109,7 +108,7 @@ fn rust_provides_state_to_java() {
         java.expect_any(&expected, TIMEOUT);
         java.expect_line("^done fetch R");
         let message = rgroups::Message::multicast("after");
-        channel.send(message).expect("sent");
+        block_on(channel.send(message)).expect("sent");
         java.expect_line("^multicast R after");
     });
 }

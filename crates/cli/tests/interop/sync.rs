@@ -5,7 +5,7 @@
 
 use crate::peer::Peer;
 use crate::test_group::TestGroup;
-use rgroups::{AckOptions, Config, Flags, Message, SyncEnd, SyncLevel, blocking};
+use rgroups::{AckOptions, Channel, Config, Flags, Message, SyncEnd, SyncLevel, block_on};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -53,27 +53,27 @@ fn java_sender_times_out_on_a_paused_rust_member() {
 }
 
 /// Connects an in-process Rust member to the group of `java`.
-fn rust_member(world: &TestGroup, java: &Peer) -> blocking::Channel {
+fn rust_member(world: &TestGroup, java: &Peer) -> Channel {
     rust_member_with(Config::udp(), world, java)
 }
 
-fn rust_member_with(config: Config, world: &TestGroup, java: &Peer) -> blocking::Channel {
+fn rust_member_with(config: Config, world: &TestGroup, java: &Peer) -> Channel {
     let config = config
         .set("UDP", "bind_addr", "127.0.0.1")
         .and_then(|c| c.set("UDP", "mcast_port", &world.port.to_string()))
         .and_then(|c| c.set("STABLE", "desired_avg_gossip", "1s"))
         .expect("settings of this stack");
-    let builder = rgroups::Channel::builder(config).name("R");
-    let (channel, events) = blocking::connect(builder, &world.cluster).expect("joins");
+    let builder = Channel::builder(config).name("R");
+    let (channel, mut events) = block_on(builder.connect(&world.cluster)).expect("joins");
     // Messages are consumed only while the events are read.
-    std::thread::spawn(move || events.for_each(drop));
+    std::thread::spawn(move || while block_on(events.next()).is_some() {});
     java.expect_line("^view 1 J,R");
     channel
 }
 
-fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups::SyncOutcome {
-    let sync = AckOptions { level, timeout: Some(SECOND * seconds), to: None };
-    channel.send_and_wait(Message::multicast("sure"), sync).expect("the channel is open")
+fn wait(channel: &Channel, level: SyncLevel, seconds: u32) -> rgroups::SyncOutcome {
+    let sync = AckOptions::default().with_level(level).with_timeout(SECOND * seconds);
+    block_on(channel.send_and_wait(Message::multicast("sure"), sync)).expect("the channel is open")
 }
 
 #[test]
@@ -131,11 +131,11 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
     let outcome = wait(&channel, SyncLevel::OnDeliver, 3);
     assert_eq!((outcome.end, outcome.missing), (SyncEnd::TimedOut, vec![java_member]));
-    let flushed = channel.flush(Some(SECOND * 60)).expect("the channel is open");
+    let flushed = block_on(channel.flush(Some(SECOND * 60))).expect("the channel is open");
     assert_eq!((flushed.end, flushed.by_stability), (SyncEnd::Complete, vec![java_member]));
     let to_java = Message::unicast(java_member, "you");
-    let sync = AckOptions { level: SyncLevel::OnContiguous, timeout: Some(SECOND * 30), to: None };
-    let outcome = channel.send_and_wait(to_java, sync).expect("the channel is open");
+    let sync = AckOptions::default().with_level(SyncLevel::OnContiguous).with_timeout(SECOND * 30);
+    let outcome = block_on(channel.send_and_wait(to_java, sync)).expect("the channel is open");
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
 }
 
@@ -150,8 +150,9 @@ fn a_java_member_ignores_stream_positions_under_total_order() {
     java.expect_line("^joined");
     let channel = rust_member_with(Config::udp().with_total_order().expect("valid"), &world, &java);
     for (text, flags) in [("unordered", Flags::OOB), ("ordered", Flags::empty())] {
-        let sync = AckOptions { timeout: Some(SECOND * 30), ..AckOptions::default() };
-        let outcome = channel.send_and_wait(Message::multicast(text).with_flags(flags), sync);
+        let sync = AckOptions::default().with_timeout(SECOND * 30);
+        let outcome =
+            block_on(channel.send_and_wait(Message::multicast(text).with_flags(flags), sync));
         assert!(outcome.expect("the channel is open").is_success());
         java.expect_line(&format!("^multicast R {text}"));
     }

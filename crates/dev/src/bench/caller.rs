@@ -108,7 +108,7 @@ async fn call(
             round_trips(calls.count, to, &first(ECHO), timeout, ch, events).await?
         }
         Some(level) => {
-            let sync = AckOptions { level, timeout: Some(timeout), to: None };
+            let sync = AckOptions::default().with_level(level).with_timeout(timeout);
             let sending = synchronous(calls.count, first(ONE_WAY), sync, members.len(), ch.clone());
             // The sender also receives its own multicasts and acknowledges them only when it
             // consumes them. It must therefore keep consuming events, or its sends would never

@@ -111,7 +111,7 @@ impl Invoker {
         let RpcRound { reads, size, oob, timeout_ms, .. } = self.params;
         let flags = if oob { Flags::OOB } else { Flags::empty() };
         let timeout = Duration::from_millis(timeout_ms);
-        let options = CallOptions { timeout, flags, ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(timeout).with_flags(flags);
         let (key, payload) = (Bytes::from_static(&[0; 8]), Bytes::from(vec![0; size]));
         let copies = self.write_targets();
         // Stagger the callers, so that they do not all read at the same time or from the same

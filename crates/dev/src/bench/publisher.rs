@@ -14,11 +14,9 @@ pub(super) async fn publish(
     members: usize,
     topic: &Topic<String>,
 ) -> Result<Histogram<u64>, String> {
-    let options = AckOptions {
-        level: calls.level.map_or(SyncLevel::OnDeliver, SyncLevel::from),
-        timeout: Some(Duration::from_millis(calls.timeout_ms)),
-        to: None,
-    };
+    let options = AckOptions::default()
+        .with_level(calls.level.map_or(SyncLevel::OnDeliver, SyncLevel::from))
+        .with_timeout(Duration::from_millis(calls.timeout_ms));
     let mut latencies = histogram().ok_or("cannot allocate the latency histogram")?;
     let mut text = " ".repeat(calls.size);
     for n in 0..calls.count {

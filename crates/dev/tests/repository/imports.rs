@@ -24,7 +24,6 @@ const LIBRARY: &[&str] = &[
     "diag",
     "channel",
     "services",
-    "blocking",
     "testing",
 ];
 
@@ -66,7 +65,7 @@ fn first_segments<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
 fn violations(dir: &str, sources: &[File], order: &[&str]) -> Vec<String> {
     let rank = |module: &str| order.iter().position(|m| *m == module);
     let lib = sources.iter().find(|f| f.path == format!("{dir}/lib.rs")).expect("a lib.rs");
-    let lib = code(&lib.text);
+    let lib = code(&lib.text).replace("pub(crate) use ", "pub use ");
     // Names that the root re-exports count as uses of the module that defines them.
     let mut origin = BTreeMap::new();
     for export in lib.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next()) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! java -cp jgroups.jar org.jgroups.tests.perf.MPerf -props udp.xml
-//! cargo run --release -p rgroups --example jgroups_perf -- mperf udp.xml
+//! cargo run --release -p rgroups --features unstable --example jgroups_perf -- mperf udp.xml
 //! ```
 //!
 //! Start the test in the Java member's menu. It prints the result of this member beside its own. For

@@ -1,6 +1,6 @@
 //! The Rust replacement of `Shop.java`; see docs/guide/migration.md.
 //!
-//! `cargo run -p rgroups --features jgroups-objects --example migration -- STACK NAME`
+//! `cargo run -p rgroups --features jgroups-objects,unstable --example migration -- STACK NAME`
 
 use rgroups::jgroups::ReplicatedMap;
 use rgroups::streamable::{DecodeError, Decoder, Reader, Streamable, WriteExt, Writer};

@@ -11,10 +11,6 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub(super) fn new(channel: Channel) -> Self {
-        Self { channel }
-    }
-
     /// Blocks all traffic to and from the given transport addresses.
     ///
     /// Datagrams are dropped, established connections stall and then break, and connection attempts
@@ -28,5 +24,18 @@ impl Admin {
     /// Unblocks all addresses.
     pub fn heal(&self) {
         self.block([]);
+    }
+}
+
+impl Channel {
+    /// Stops the member without leaving, to simulate a crash in tests and demonstrations.
+    pub fn kill(&self) {
+        self.shared().commands.push(Request::Abort);
+    }
+
+    /// Returns a handle for fault injection.
+    #[must_use]
+    pub fn admin(&self) -> Admin {
+        Admin { channel: self.clone() }
     }
 }

@@ -3,8 +3,6 @@
 use super::{Channel, Owner, Pump};
 use crate::Address;
 use crate::channel::events::Events;
-use crate::channel::receiver;
-use crate::channel::receiver::Receiver;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
@@ -247,6 +245,7 @@ impl ChannelBuilder {
     ///
     /// If a decoder does not match the `writeTo` of its class, the member stops with an
     /// [`Event::Evicted`](crate::Event::Evicted) that names the class.
+    #[cfg(feature = "unstable")]
     pub fn decoders(mut self, decoders: &'static [Decoder]) -> Self {
         self.decoders = decoders;
         self
@@ -404,26 +403,6 @@ impl ChannelBuilder {
         let reader = StateReader::request(channel.shared(), None, timeout)?;
         let events = Events::new(Arc::clone(&prepared.owner));
         Ok((prepared.join().await?, events, reader))
-    }
-
-    /// Joins the cluster and passes every event to `receiver` on a dedicated thread.
-    ///
-    /// That thread keeps the member in the cluster until [`Channel::close`] is called.
-    ///
-    /// # Errors
-    /// Returns the errors of [`ChannelBuilder::connect`].
-    ///
-    /// # Cancel safety
-    /// Dropping the future cancels the join.
-    pub async fn connect_with<R: Receiver>(
-        self,
-        cluster: &str,
-        receiver: R,
-    ) -> Result<Channel, ConnectError> {
-        let (channel, events) = self.connect(cluster).await?;
-        receiver::spawn(events, receiver)
-            .map_err(|e| ConnectError::system("start the receiver thread", &e))?;
-        Ok(channel)
     }
 
     /// Like [`ChannelBuilder::connect`], but without a driver thread. The caller runs the member by
@@ -587,7 +566,7 @@ impl ChannelBuilder {
         Routes::add(&shared, &shared.routes.events);
         let is_exposed = simulation.is_none() && !net.local_addr().ip().is_loopback();
         if is_exposed && kind == NodeKind::Member && !self.config.has_security() {
-            log!(warn, shared, code = "RG0500";
+            log!(warn target "rgroups::exposed", shared, code = "RG0500";
                 "{physical} has no authentication or encryption: any process that can reach it can join \
                  the group, read its messages and change its views; use a cluster key or TLS"
             );
@@ -642,9 +621,7 @@ fn random_words() -> Result<[u64; 3], ConnectError> {
 
 /// Returns the short host name followed by a number, as JGroups does.
 fn default_name(local: Uuid) -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
-    let host = host.or_else(|| std::env::var("HOSTNAME").ok());
-    let host = host.map(|h| h.trim().to_owned()).filter(|h| !h.is_empty());
+    let host = dns_lookup::get_hostname().ok().filter(|host| !host.is_empty());
     let host = host.unwrap_or_else(|| "member".to_owned());
     let short = host.split('.').next().unwrap_or(&host);
     format!("{short}-{}", local.lsb >> 40 & 0xffff)

@@ -3,23 +3,15 @@
 //! It is the [reader](crate::driver::delivery) of the unnamed route.
 
 use crate::channel::Owner;
-use crate::driver::delivery::{self, Item, Reader};
+use crate::driver::delivery::{Delivery, Item, Reader};
 use crate::driver::state::StateDigest;
 use crate::{Address, Event, Message, Receipt, coop};
-use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core::Disposition;
 use rgroups_core::types::state_contents::Inclusion;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-
-/// An event, or a fetched state at its position in the event order.
-#[derive(Debug)]
-pub(crate) enum Delivery {
-    Event(Event),
-    State(Bytes),
-}
 
 /// The single reader of a channel's events. It implements [`Stream`], offers equivalent methods,
 /// and works on any executor.
@@ -38,7 +30,7 @@ pub(crate) enum Delivery {
 /// [`Events::ignore_messages`].
 ///
 /// If `Events` outlives a handler that was interrupted, the next poll consumes that handler's message.
-/// Use [`Events::defer`] in that case, or a [`Receiver`](crate::Receiver).
+/// Use [`Events::defer`] in that case.
 #[derive(Debug)]
 pub struct Events {
     reader: Reader,
@@ -149,46 +141,28 @@ impl Events {
             self.reader.poll_next(cx, |reader| self.filter.take_event(reader))
         })
     }
-
-    /// Like [`Events::next`], but also returns fetched states at their position in the event order.
-    pub(crate) async fn next_with_states(&mut self) -> Option<Delivery> {
-        std::future::poll_fn(|cx| self.reader.poll_next(cx, |reader| self.filter.take(reader)))
-            .await
-    }
 }
 
 impl Filter {
-    /// Returns the next buffered event. The application gets states from `fetch_state` instead.
+    /// Returns the next buffered event.
     fn take_event(&mut self, reader: &mut Reader) -> Option<Event> {
-        loop {
-            if let Delivery::Event(event) = self.take(reader)? {
-                return Some(event);
-            }
-        }
-    }
-
-    /// Returns the next buffered event or state.
-    fn take(&mut self, reader: &mut Reader) -> Option<Delivery> {
         self.refresh_state_digest();
         loop {
             let event = match reader.take()? {
-                delivery::Delivery::Message(message) => self.event_for(message, reader),
-                delivery::Delivery::Other(Item::Event(event)) => Some(event),
-                delivery::Delivery::Other(Item::Overflow { from, count }) => {
+                Delivery::Message(message) => self.event_for(message, reader),
+                Delivery::Other(Item::Event(event)) => Some(event),
+                Delivery::Other(Item::Overflow { from, count }) => {
                     Some(Event::MessagesDropped { from: Address(from), count })
                 }
-                delivery::Delivery::Other(Item::State { generation, bytes }) => {
+                Delivery::Other(Item::State { generation }) => {
                     // The stack itself filters the messages that follow a state.
                     self.state_digest.take_if(|digest| digest.generation <= generation);
-                    if let Some(bytes) = bytes {
-                        return Some(Delivery::State(bytes));
-                    }
                     None
                 }
-                delivery::Delivery::Other(_) => None,
+                Delivery::Other(_) => None,
             };
-            if let Some(event) = event {
-                return Some(Delivery::Event(event));
+            if event.is_some() {
+                return event;
             }
         }
     }

@@ -1,11 +1,13 @@
 //! The channel: an application's handle to its cluster member.
 
+#[cfg(feature = "unstable")]
 mod admin;
 mod builder;
 pub(crate) mod events;
 mod evict;
+#[cfg(feature = "unstable")]
+mod inspect;
 mod pump;
-pub(crate) mod receiver;
 mod send;
 mod settings;
 mod shutdown;
@@ -13,27 +15,23 @@ mod state;
 mod sync;
 mod views;
 
+#[cfg(feature = "unstable")]
 pub use admin::Admin;
 pub(crate) use builder::Extension;
 #[cfg(feature = "store")]
 pub(crate) use builder::Wait;
 pub use builder::{ChannelBuilder, Driver};
 pub use pump::Pump;
-pub use send::TrySend;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 pub use views::{RoleViews, Views};
 
-use crate::coop;
-use crate::driver::command_queue::Request;
-use crate::driver::runtime::first;
 use crate::driver::shared::Shared;
-use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
+use crate::types::stats::{Gauges, SendWindow, Stats};
 use crate::{Address, Config, SendError, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// A handle to one member of a cluster (JGroups `JChannel`).
 ///
@@ -104,26 +102,6 @@ impl Channel {
         self.shared().name_of(member).map(|n| n.to_string())
     }
 
-    /// Waits until the logical names of all members of `view` are known, or until another view is
-    /// installed.
-    ///
-    /// A joining member may receive a view shortly before the names. A member that never announces
-    /// its name keeps this future pending, so apply a timeout.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe. It has no side effects.
-    pub async fn names_known(&self, view: &View) {
-        let Shared { names, view: current, .. } = &**self.shared();
-        let known =
-            names.wait_for(|n| view.members().iter().all(|m| n.contains_key(&m.0)).then_some(()));
-        let replaced = current.wait_for(|current| {
-            (current.closed || current.visible.as_ref().map(View::id) != Some(view.id()))
-                .then_some(())
-        });
-        coop::consume_budget().await;
-        first(known, replaced).await;
-    }
-
     /// Formats a view with logical names, as in `[A|2] (3) [A, B, C]`.
     #[must_use]
     pub fn describe(&self, view: &View) -> String {
@@ -168,7 +146,8 @@ impl Channel {
     /// # Cancel safety
     /// Dropping the future asks the service to withdraw the request, which may already have taken
     /// effect.
-    pub async fn request<R: ServiceRequest>(
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) async fn request<R: ServiceRequest>(
         &self,
         request: R,
         timeout: Option<Duration>,
@@ -205,35 +184,9 @@ impl Channel {
         self.shared().gauges()
     }
 
-    /// Returns a snapshot of the state of all protocols, or `None` if the channel is closed.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe. It has no side effects.
-    pub async fn inspect(&self) -> Option<Inspection> {
-        let (reply, response) = oneshot::channel();
-        if !self.shared().commands.push(Request::Inspect(reply)) {
-            coop::consume_budget().await;
-            return None;
-        }
-        response.await.ok()
-    }
-
     /// Returns `true` if the channel is open for sending.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.shared().commands.is_open()
-    }
-
-    /// Stops the member without leaving, to simulate a crash in tests and demonstrations.
-    #[doc(hidden)]
-    pub fn kill(&self) {
-        self.shared().commands.push(Request::Abort);
-    }
-
-    /// Returns a handle for fault injection.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn admin(&self) -> Admin {
-        Admin::new(self.clone())
     }
 }

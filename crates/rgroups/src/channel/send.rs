@@ -12,9 +12,6 @@ use rgroups_core::wire::route::{RAW, Route};
 use rgroups_core::wire::{self, Flags};
 use rgroups_core::{Command, OpResult, Time};
 
-/// The result of [`Channel::try_send`].
-pub type TrySend = Result<(), TrySendError>;
-
 /// Returns the send queue of a message and its cost in bytes. `QueueId::Free` is the queue of
 /// messages that bypass flow control.
 pub(super) fn charge_of(message: &wire::Message) -> Charge {
@@ -86,8 +83,8 @@ impl Channel {
             let receiver = message.dest().or_else(|| self.shared().jgroups_member());
             if let Some(member) = receiver.filter(|member| !member.is_rgroups()) {
                 let name = self.shared().label(member);
-                let why = format!("it has headers, which the JGroups member {name} cannot read");
-                return Err(SendError::Encode { why });
+                let reason = format!("it has headers, which the JGroups member {name} cannot read");
+                return Err(SendError::Encode { reason });
             }
         }
         message.into_sent()
@@ -129,9 +126,9 @@ impl Channel {
             let send = send::SendRequest { op: Some(op), deadline, ..message.clone().into() };
             match commands.call(op, Command::Send(send), deadline, Some(charge), Some(path)).await {
                 OpResult::Sent => return Ok(()),
-                OpResult::Refused(why) => return Err(refusal(why)),
+                OpResult::Refused(reason) => return Err(refusal(reason)),
                 OpResult::Synced(outcome) => {
-                    return SyncOutcome::from(outcome).require_all().map(drop);
+                    return SyncOutcome::from_core(outcome).require_all().map(drop);
                 }
                 OpResult::Service(verdict) => match verdict.take() {
                     Some(Verdict::UseReserve) => effort = Effort::Reserve,
@@ -167,7 +164,7 @@ impl Channel {
     /// # Errors
     /// Returns [`TrySendError::NoCredits`], with the message and the limiting member, if the send
     /// would have to wait. Returns [`TrySendError::Other`] if the message is refused.
-    pub fn try_send(&self, message: Message) -> TrySend {
+    pub fn try_send(&self, message: Message) -> Result<(), TrySendError> {
         self.try_send_wire(self.prepare(message.clone())?, &RAW, |blocked_on| {
             TrySendError::NoCredits { blocked_on, message: Box::new(message) }
         })

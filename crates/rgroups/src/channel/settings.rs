@@ -84,9 +84,21 @@ impl ChannelBuilder {
         self.set("TCPPING", "initial_hosts", &seeds.join(","))
     }
 
-    /// Discovers members through the source at `url`, such as `dns://orders.shop.svc` or
-    /// `postgres://user:password@host/database`. [`Config::discovery`](crate::Config::discovery)
-    /// lists the schemes. The source replaces the stack's discovery protocol.
+    /// Discovers members through the source at `url`, which replaces the stack's discovery protocol.
+    ///
+    /// | URL | protocol | cargo feature |
+    /// |---|---|---|
+    /// | `file:///shared/members` | FILE_PING | |
+    /// | `dns://orders.shop.svc`, `dns://orders:7800` | DNS_PING | `dns` for SRV records or a custom server |
+    /// | `postgres://user:password@host/database` | JDBC_PING2 | `postgres` |
+    /// | `mysql://user:password@host/database` | JDBC_PING2 | `mysql` |
+    /// | `sqlite:///shared/members.db` | JDBC_PING2 | `sqlite` |
+    /// | `k8s://namespace/app=orders` | KUBE_PING | `kubernetes` |
+    /// | `s3://bucket/prefix` | S3_PING | `s3` |
+    ///
+    /// Query parameters set attributes of the protocol, as in
+    /// `dns://_members._tcp.example.org?dns_record_type=SRV`. The coordinator removes the entries of
+    /// crashed members from a store. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/discovery.md>.
     ///
     /// A stack without TCP switches to the transport of [`Config::tcp`](crate::Config::tcp), so call
     /// this before setting the address or port.
@@ -101,7 +113,7 @@ impl ChannelBuilder {
                 plan.protocols.retain(|p| !is_discovery(p));
                 plan.protocols.insert(position, protocol);
             }
-            Err(what) => plan.reject(PlanProblem::BadSetting { what }),
+            Err(what) => plan.reject(PlanProblem::error(&[], what)),
         }
         self
     }

@@ -19,8 +19,7 @@ impl Channel {
     /// both, if the provider is a JGroups member or was missing an earlier message for the whole of
     /// BARRIER's `flush_timeout`.
     ///
-    /// If another task reads the events, that task must also install the state. Alternatively use a
-    /// [`Receiver`](crate::Receiver), whose `set_state` is called at the correct position.
+    /// If another task reads the events, that task must also install the state.
     ///
     /// # Errors
     /// Returns [`StateError::TimedOut`] after `timeout`. `BARRIER.max_close_time` (default 60 s)

@@ -22,6 +22,7 @@ pub use rgroups_core::SyncLevel;
 
 /// Options for [`Channel::send_and_wait`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AckOptions {
     /// The point at which a receiver acknowledges. Default: [`SyncLevel::OnDeliver`], when its
     /// application has consumed the message.
@@ -39,13 +40,34 @@ pub struct AckOptions {
 }
 
 impl AckOptions {
+    /// Sets [`level`](Self::level).
+    #[must_use]
+    pub fn with_level(mut self, level: SyncLevel) -> Self {
+        self.level = level;
+        self
+    }
+
+    /// Sets [`timeout`](Self::timeout).
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
+        self.timeout = timeout.into();
+        self
+    }
+
+    /// Sets [`to`](Self::to).
+    #[must_use]
+    pub fn with_receivers(mut self, to: impl IntoIterator<Item = Address>) -> Self {
+        self.to = Some(to.into_iter().collect());
+        self
+    }
+
     fn check_receivers(&self, message: &wire::Message) -> Result<(), SendError> {
-        let why = match &self.to {
+        let reason = match &self.to {
             Some(_) if dest_of(message).is_some() => "does not apply to a unicast",
             Some(members) if members.is_empty() => "is empty",
             _ => return Ok(()),
         };
-        Err(SendError::InvalidReceivers { why })
+        Err(SendError::InvalidReceivers { reason })
     }
 }
 
@@ -75,7 +97,7 @@ pub struct SyncOutcome {
     /// Members that had not responded when the wait ended.
     pub missing: Vec<Address>,
     /// Members that dropped or failed to process the message, or an earlier one whose failure no
-    /// outcome has reported yet: a callback returned an error or panicked,
+    /// outcome has reported yet: the reader panicked,
     /// [`Events::fail`](crate::Events::fail) was called, or the reader was dropped with messages
     /// unread. A flush also lists members that may lack messages of a sender that was removed
     /// during it, or of a JGroups sequencer in a stack without STABLE.
@@ -91,6 +113,24 @@ pub struct SyncOutcome {
 }
 
 impl SyncOutcome {
+    pub(crate) fn from_core(o: app::SyncOutcome) -> Self {
+        let addresses = |list: Vec<_>| list.into_iter().map(Address).collect();
+        Self {
+            acknowledged: addresses(o.acknowledged),
+            by_stability: addresses(o.by_stability),
+            left: addresses(o.left),
+            missing: addresses(o.missing),
+            failed: addresses(o.failed),
+            not_subscribed: addresses(o.not_subscribed),
+            end: match o.end {
+                CoreEnd::Complete => SyncEnd::Complete,
+                CoreEnd::TimedOut => SyncEnd::TimedOut,
+                // An abandoned operation has no caller left to see the result.
+                CoreEnd::Closed | CoreEnd::Abandoned => SyncEnd::Closed,
+            },
+        }
+    }
+
     /// Returns `true` if the wait ended with no member missing. Some may have left or failed.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -101,14 +141,7 @@ impl SyncOutcome {
     /// or left.
     #[must_use]
     pub fn is_success(&self) -> bool {
-        self.survivors_acknowledged() && self.left.is_empty()
-    }
-
-    /// Like [`is_success`](Self::is_success), but ignores members that left. It is also true if all
-    /// receivers left.
-    #[must_use]
-    pub fn survivors_acknowledged(&self) -> bool {
-        self.is_complete() && self.failed.is_empty()
+        self.is_complete() && self.failed.is_empty() && self.left.is_empty()
     }
 
     /// Returns the outcome if it [is a success](Self::is_success).
@@ -247,7 +280,7 @@ impl Channel {
             sync: Some(send::AckOptions { level: sync.level, timeout: sync.timeout, to: subset }),
         };
         match commands.call(op, Command::Send(send), deadline, Some((queue, cost)), path).await {
-            OpResult::Synced(o) => Ok(o.into()),
+            OpResult::Synced(o) => Ok(SyncOutcome::from_core(o)),
             OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
                 acknowledged: Vec::new(),
                 left: Vec::new(),
@@ -291,29 +324,9 @@ impl Channel {
         let shared = self.shared();
         let (op, deadline) = (shared.commands.next_op(), timeout.map(|t| shared.clock.now() + t));
         match shared.commands.call(op, Command::Flush { op, timeout }, deadline, None, None).await {
-            OpResult::Synced(o) => Ok(o.into()),
+            OpResult::Synced(o) => Ok(SyncOutcome::from_core(o)),
             OpResult::Refused(r) => Err(refusal(r)),
             _ => Err(SendError::NoRsvp),
-        }
-    }
-}
-
-impl From<app::SyncOutcome> for SyncOutcome {
-    fn from(o: app::SyncOutcome) -> Self {
-        let addresses = |list: Vec<_>| list.into_iter().map(Address).collect();
-        Self {
-            acknowledged: addresses(o.acknowledged),
-            by_stability: addresses(o.by_stability),
-            left: addresses(o.left),
-            missing: addresses(o.missing),
-            failed: addresses(o.failed),
-            not_subscribed: addresses(o.not_subscribed),
-            end: match o.end {
-                CoreEnd::Complete => SyncEnd::Complete,
-                CoreEnd::TimedOut => SyncEnd::TimedOut,
-                // An abandoned operation has no caller left to see the result.
-                CoreEnd::Closed | CoreEnd::Abandoned => SyncEnd::Closed,
-            },
         }
     }
 }

@@ -100,6 +100,7 @@ impl<'a> Assembler<'a> {
     }
 
     /// Continues from an existing assembly.
+    #[cfg(feature = "unstable")]
     pub(super) fn onto(mut self, out: Assembly) -> Self {
         self.out = out;
         self
@@ -287,8 +288,8 @@ impl<'a> Assembler<'a> {
     /// Completes the plan once all attributes are set.
     pub(super) fn complete(&mut self) {
         order::lift_flow_control(self.session, &mut self.out);
-        if let Err(message) = initial_hosts::apply_default_port(&mut self.out.plan) {
-            cross::report_setting(self.session, &self.out, &message, true);
+        if let Err(problem) = initial_hosts::apply_default_port(&mut self.out.plan) {
+            cross::report(self.session, &self.out, &problem);
         }
     }
 

@@ -1,9 +1,10 @@
 //! Selects a discovery provider by URL, and lists the properties that configure providers.
 
-use super::Config;
-use crate::Endpoint;
-use crate::types::error::ConfigError;
-use rgroups_core::plan::StackPlan;
+#[cfg(feature = "unstable")]
+use {
+    crate::{Config, ConfigError, Endpoint},
+    rgroups_core::plan::StackPlan,
+};
 
 /// The origin of the values that a discovery URL sets.
 pub(super) const ORIGIN: &str = "discovery URL";
@@ -48,22 +49,10 @@ pub(super) const PROPERTIES: [(&str, &str, &str); 31] = [
     ("JGROUPS_AWS_S3_KMS_KEY_ID", "S3_PING", "kms_key_id"),
 ];
 
+#[cfg(feature = "unstable")]
 impl Config {
     /// Returns the TCP preset, in which members discover each other through the source at `url`.
-    ///
-    /// | URL | protocol | cargo feature |
-    /// |---|---|---|
-    /// | `file:///shared/members` | FILE_PING | |
-    /// | `dns://orders.shop.svc`, `dns://orders:7800` | DNS_PING | `dns` for SRV records or a custom server |
-    /// | `postgres://user:password@host/database` | JDBC_PING2 | `postgres` |
-    /// | `mysql://user:password@host/database` | JDBC_PING2 | `mysql` |
-    /// | `sqlite:///shared/members.db` | JDBC_PING2 | `sqlite` |
-    /// | `k8s://namespace/app=orders` | KUBE_PING | `kubernetes` |
-    /// | `s3://bucket/prefix` | S3_PING | `s3` |
-    ///
-    /// Query parameters set attributes of the protocol, as in
-    /// `dns://_members._tcp.example.org?dns_record_type=SRV`. The coordinator removes the entries of
-    /// crashed members from a store. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/discovery.md>.
+    /// [`ChannelBuilder::discovery`](crate::ChannelBuilder::discovery) lists the schemes.
     ///
     /// # Errors
     ///

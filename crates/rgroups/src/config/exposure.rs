@@ -24,12 +24,13 @@ impl Config {
     /// Lets a preset use the network without a cluster key or mutual TLS; see
     /// [`ChannelBuilder::insecure`](crate::ChannelBuilder::insecure).
     #[must_use]
-    pub fn insecure(self) -> Self {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn insecure(self) -> Self {
         Self { exposure: Exposure::AnyAddress, ..self }
     }
 
     /// Returns whether a member stays on loopback, because this is a preset without a cluster key,
-    /// mutual TLS or [`Config::insecure`]. `RGROUPS_KEY_FILE` and `RGROUPS_INSECURE` count too.
+    /// mutual TLS or [`insecure`](crate::ChannelBuilder::insecure). `RGROUPS_KEY_FILE` and `RGROUPS_INSECURE` count too.
     #[must_use]
     pub fn is_loopback_only(&self) -> bool {
         let tcp = self.plan.config::<TcpConfig>();

@@ -512,6 +512,7 @@ pub(super) fn renamed(attribute: &str) -> &str {
 }
 
 /// Maps an rgroups attribute name to the JGroups name.
+#[cfg(feature = "unstable")]
 pub(super) fn jgroups_name(attribute: &str) -> &str {
     RENAMED
         .iter()

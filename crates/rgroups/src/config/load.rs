@@ -7,7 +7,7 @@ use super::source::{Attribute, Element, Session, SourceFormat};
 use super::{Config, cross, files};
 use crate::types::config_report::{ConfigReport, Severity};
 use crate::types::error::ConfigError;
-use rgroups_core::plan::{ProtocolConfig, Registry};
+use rgroups_core::plan::Registry;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -68,7 +68,8 @@ impl ConfigLoader {
     /// Lets stack files name a [custom protocol](crate::protocol). `defaults` supplies its name and
     /// the values of the attributes that a file leaves out.
     #[must_use]
-    pub fn register(mut self, defaults: impl Into<ProtocolConfig>) -> Self {
+    #[cfg(feature = "unstable")]
+    pub fn register(mut self, defaults: impl Into<crate::protocol::ProtocolConfig>) -> Self {
         self.registry.register(defaults);
         self
     }
@@ -97,19 +98,14 @@ impl ConfigLoader {
     /// # Errors
     ///
     /// Returns [`ConfigError::File`] with all problems found.
-    pub fn load(&self, name: &str) -> Result<Config, ConfigError> {
+    pub fn load(&self, name: impl AsRef<Path>) -> Result<Config, ConfigError> {
         let mut is_file = false;
         let config = self.build(|files| {
-            let source = files.open_named(name)?;
+            let source = files.open_named(&name.as_ref().to_string_lossy())?;
             is_file = files.session.sources[source].folder.is_some();
             files.source(source)
         })?;
         Ok(if is_file { config.insecure() } else { config })
-    }
-
-    /// Like [`ConfigLoader::load`], but takes a path.
-    pub fn load_file(&self, path: impl AsRef<Path>) -> Result<Config, ConfigError> {
-        self.load(&path.as_ref().to_string_lossy())
     }
 
     /// Loads a configuration from XML text.
@@ -133,6 +129,7 @@ impl ConfigLoader {
 
     /// Applies the property definitions and overrides to an existing configuration, and validates
     /// the result.
+    #[cfg(feature = "unstable")]
     pub fn apply(&self, config: Config) -> Result<Config, ConfigError> {
         let mut session = Session::default();
         let Config { plan, origins, .. } = config.clone();
@@ -152,6 +149,7 @@ impl ConfigLoader {
     }
 
     /// Returns the elements of a file or preset, with includes expanded.
+    #[cfg(feature = "unstable")]
     pub(super) fn elements(&self, name: &str) -> Result<(Session, Vec<Element>), ConfigError> {
         let mut session = Session::default();
         let mut files = Files::new(&mut session, &self.properties);
@@ -164,6 +162,7 @@ impl ConfigLoader {
     }
 
     /// Substitutes the properties in `text`. Returns `None` if one is undefined or unclosed.
+    #[cfg(feature = "unstable")]
     pub(super) fn expand(&self, text: &str) -> Option<String> {
         self.properties.expand(text).ok().filter(|e| e.missing.is_empty()).map(|e| e.text)
     }

@@ -28,12 +28,15 @@ mod security;
 mod source;
 mod toml;
 mod units;
+#[cfg(feature = "unstable")]
 mod write;
 mod xml;
 
 pub use load::ConfigLoader;
+#[cfg(feature = "unstable")]
 pub use presets::presets;
 pub use security::registry;
+#[cfg(feature = "unstable")]
 pub use write::StackFile;
 
 use crate::discovery::{DnsPingConfig, RecordType, look_up_before_binding};
@@ -47,7 +50,7 @@ use crate::{ConfigReport, Severity};
 use exposure::Exposure;
 use rgroups_core::Endpoint;
 
-use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan, Tier};
+use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use rgroups_core::protocols::reliable::Nakack2Config;
 use rgroups_core::protocols::rsvp::RsvpConfig;
@@ -126,7 +129,8 @@ impl Config {
 
     /// Creates a configuration from a hand-built plan.
     #[must_use]
-    pub fn from_plan(plan: StackPlan) -> Self {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn from_plan(plan: StackPlan) -> Self {
         Self { plan, ..Self::empty("preset") }
     }
 
@@ -139,18 +143,6 @@ impl Config {
             keyring: None,
             exposure: Exposure::Loopback,
         }
-    }
-
-    /// Loads a configuration file.
-    ///
-    /// A file whose name ends in `.toml` is parsed as TOML. Any other file is parsed as JGroups
-    /// XML, with JGroups' protocol and attribute names.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ConfigError::File`] with all problems found in the file.
-    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
-        ConfigLoader::new().load_file(path)
     }
 
     /// Loads a configuration from XML text.
@@ -166,8 +158,13 @@ impl Config {
     /// Loads the file at the path `name`, or the preset of that name (such as `udp` or `tcp.xml`)
     /// if no such file exists.
     ///
-    /// Use [`ConfigLoader`] to define properties or override attributes while loading.
-    pub fn load(name: &str) -> Result<Self, ConfigError> {
+    /// A file whose name ends in `.toml` is parsed as TOML, and any other file as JGroups XML. Use
+    /// [`ConfigLoader`] to define properties or override attributes while loading.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::File`] with all problems found in the file.
+    pub fn load(name: impl AsRef<Path>) -> Result<Self, ConfigError> {
         ConfigLoader::new().load(name)
     }
 
@@ -181,13 +178,15 @@ impl Config {
     /// [guarantees](https://github.com/rgroups/rgroups/blob/main/docs/reference/compatibility.md#support-tiers)
     /// that apply. `rgroups config check` also prints the reasons.
     #[must_use]
-    pub fn tier(&self) -> Tier {
+    #[cfg(feature = "unstable")]
+    pub fn tier(&self) -> crate::Tier {
         self.plan.tier()
     }
 
     /// Returns the stack plan.
     #[must_use]
-    pub fn plan(&self) -> &StackPlan {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn plan(&self) -> &StackPlan {
         &self.plan
     }
 
@@ -339,14 +338,16 @@ impl Config {
 
     /// Returns the name of the transport: `UDP`, `TCP` or `SHARED_LOOPBACK`.
     #[must_use]
-    pub fn transport(&self) -> Option<&'static str> {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn transport(&self) -> Option<&'static str> {
         self.plan.transport().map(|t| t.name())
     }
 
     /// Returns the effective value of every attribute, from the bottom of the stack up. The
     /// `diag.*` attributes of the transport come last.
     #[must_use]
-    pub fn explain(&self) -> Vec<Setting> {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn explain(&self) -> Vec<Setting> {
         let mut all = Vec::new();
         for attributes in self.plan.protocols.iter() {
             for attr in attributes.list() {
@@ -410,6 +411,7 @@ impl Config {
     /// # Errors
     ///
     /// Fails if no local address matches `bind_addr`, or if the configuration mixes IPv4 and IPv6.
+    #[cfg(feature = "unstable")]
     pub fn bind_choice(&self) -> Result<Option<BindChoice>, ConnectError> {
         self.choose_for_transport(None)
     }
@@ -422,7 +424,11 @@ impl Config {
     /// # Errors
     ///
     /// Returns the errors of [`Config::bind_choice`].
-    pub fn bind_choice_for(&self, cluster: &str) -> Result<Option<BindChoice>, ConnectError> {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn bind_choice_for(
+        &self,
+        cluster: &str,
+    ) -> Result<Option<BindChoice>, ConnectError> {
         self.choose_for_transport(Some(cluster))
     }
 

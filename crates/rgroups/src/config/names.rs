@@ -129,6 +129,7 @@ pub(super) fn strip_package(name: &str) -> &str {
 }
 
 /// Returns the protocol name as it appears in JGroups' files.
+#[cfg(feature = "unstable")]
 pub(super) fn jgroups_name(name: &str) -> String {
     match name {
         "NAKACK2" | "GMS" | "STABLE" | "STATE_TRANSFER" | "STATE" | "STATE_SOCK" => {

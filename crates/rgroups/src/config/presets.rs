@@ -28,6 +28,7 @@ pub(super) fn names() -> Vec<&'static str> {
 /// [`Config::load`](crate::Config::load) accepts these names, with or without `.xml`, unless a file
 /// of the same name exists.
 #[must_use]
+#[cfg(feature = "unstable")]
 pub fn presets() -> Vec<(&'static str, &'static str)> {
     PRESETS.iter().map(|(name, _, purpose)| (*name, *purpose)).collect()
 }

@@ -39,18 +39,21 @@ impl Config {
     /// Protects every socket with a cluster key; see
     /// [`ChannelBuilder::cluster_key`](crate::ChannelBuilder::cluster_key).
     #[must_use]
-    pub fn with_cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn with_cluster_key(mut self, keyring: impl Into<Keyring>) -> Self {
         self.keyring = Some(keyring.into());
         self
     }
 
     /// Returns the cluster keys, if there are any.
+    #[cfg(feature = "unstable")]
     pub fn keyring(&self) -> Option<&Keyring> {
         self.keyring.as_ref()
     }
 
     /// Returns whether there is a cluster key, TLS, SYM_ENCRYPT, ASYM_ENCRYPT or AUTH.
-    pub fn has_security(&self) -> bool {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn has_security(&self) -> bool {
         self.keyring.is_some()
             || tls_settings(&self.plan).is_some()
             || PROTOCOLS.iter().any(|name| self.plan.find(name).is_some())

@@ -631,7 +631,7 @@ impl Member {
                 if self.node.stack().ask(|reply| Query::Sequencer(reply)).is_some() {
                     self.shared.routes.report_gap(&Gap::Separated);
                 }
-                self.emit(Event::NotSynchronous { view: view.into() });
+                self.emit(Event::NotSynchronous { view: crate::ViewId::from_core(view) });
             }
             AppEvent::MissingFromState { from, count } => {
                 self.emit(Event::MessagesDropped { from: Address(from), count });
@@ -663,13 +663,6 @@ impl Member {
             | AppEvent::StateSent { .. }
             | AppEvent::StateAbandoned { .. }) => {
                 let item = self.transfers.handle_event(&self.shared, ev);
-                if let Some(Item::State { bytes: Some(state), .. }) = &item {
-                    self.shared
-                        .services
-                        .all()
-                        .iter()
-                        .for_each(|s| s.install_state(&self.shared, state));
-                }
                 self.router.events.extend(item);
             }
         }

@@ -81,14 +81,19 @@ impl StateTransfers {
 
     /// Completes a fetch. On success, records which multicasts the state includes, so that the
     /// event reader skips those that are still unread.
-    fn fetched(&mut self, shared: &Shared, op: OpId, result: Fetched) -> Option<Item> {
+    fn fetched(&mut self, shared: &Arc<Shared>, op: OpId, result: Fetched) -> Option<Item> {
         let reassembled = self.assembled.remove(&op);
         let item = match &result {
             Ok(Some(f)) => {
                 let generation = shared.latest_state_digest.add(f.contains.clone());
                 let in_one_message = matches!(shared.transfer_mode, TransferMode::Whole);
                 let unchunked = in_one_message.then(|| f.state.clone().unwrap_or_default());
-                Some(Item::State { generation, bytes: reassembled.or(unchunked) })
+                if let Some(state) = reassembled.or(unchunked) {
+                    for service in shared.services.all().iter() {
+                        service.install_state(shared, &state);
+                    }
+                }
+                Some(Item::State { generation })
             }
             Ok(None) | Err(_) => None,
         };

@@ -39,7 +39,7 @@ impl ChannelBuilder {
     ///
     /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is.
     /// Metadata, handlers and the settings of the store are ignored. Selecting the bind address
-    /// [may block](crate::Config::bind_choice_for).
+    /// may query the discovery source, which blocks for at most 4 s.
     ///
     /// # Errors
     ///
@@ -85,6 +85,7 @@ impl Observer {
     /// # Cancel safety
     ///
     /// This method is cancel safe. It has no side effects.
+    #[cfg(feature = "unstable")]
     pub async fn reports(&mut self, timeout: Duration) -> Result<Vec<ObservedView>, ObserveError> {
         let request = Observe { election: None, reports: true };
         Ok(self.observe(request, timeout).await?.into_iter().map(ObservedView::new).collect())
@@ -125,6 +126,7 @@ impl Observer {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[cfg(feature = "unstable")]
     pub async fn rejected(&self) -> Vec<(crate::security::Rejection, crate::ForeignTraffic)> {
         self.0.inspect().await.map(|inspection| inspection.rejected).unwrap_or_default()
     }
@@ -175,11 +177,13 @@ impl ObservedView {
     }
 
     /// Returns the members that responded with this view. Only [`Observer::reports`] asks all members.
+    #[cfg(feature = "unstable")]
     pub fn respondents(&self) -> impl Iterator<Item = Address> {
         self.respondents.keys().copied()
     }
 
     /// Returns the report of a respondent, or `None` for a JGroups member and if no valid report arrived.
+    #[cfg(feature = "unstable")]
     pub fn report_of(&self, member: Address) -> Option<&MemberReport> {
         self.respondents.get(&member)?.as_ref()
     }
@@ -192,6 +196,7 @@ impl ObservedView {
     /// Describes why this group of `cluster` would reject a member with `config`, as
     /// [`ConnectError::StackMismatch`] does. Returns `None` if the stacks match, or if the view has only
     /// JGroups members, which do not publish theirs. Security protocols are not compared.
+    #[cfg(feature = "unstable")]
     pub fn stack_difference(&self, config: &crate::Config, cluster: &str) -> Option<String> {
         config.plan().join_difference(cluster, &self.signed)
     }

@@ -40,12 +40,14 @@ impl Address {
     }
 }
 
+#[cfg(feature = "unstable")]
 impl From<Uuid> for Address {
     fn from(u: Uuid) -> Self {
         Self(u)
     }
 }
 
+#[cfg(feature = "unstable")]
 impl From<Address> for Uuid {
     fn from(a: Address) -> Self {
         a.0

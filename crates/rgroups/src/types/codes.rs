@@ -477,7 +477,7 @@ pub const ALL: &[Code] = &[
         "RG0451",
         None,
         "skipped a message, because its header or payload has a Java class without a decoder",
-        "if this member needs the message, register the class with ChannelBuilder::decoders",
+        "if this member needs the message, register the class with ChannelBuilder::decoders (feature `unstable`)",
     ),
     code(
         "RG0452",

@@ -87,6 +87,7 @@ impl Diagnostic {
 
     /// Returns the equivalent JGroups message code, if there is one.
     #[must_use]
+    #[cfg(feature = "unstable")]
     pub fn jgrp(&self) -> Option<&'static str> {
         self.jgrp
     }
@@ -99,12 +100,14 @@ impl Diagnostic {
 
     /// Returns the source location, if there is one.
     #[must_use]
+    #[cfg(feature = "unstable")]
     pub fn location(&self) -> Option<&Location> {
         self.location.as_ref()
     }
 
     /// Returns suggested fixes and pointers to further information.
     #[must_use]
+    #[cfg(feature = "unstable")]
     pub fn help(&self) -> Vec<String> {
         let label = Some(self.label.clone()).filter(|l| !l.is_empty());
         label.into_iter().chain(self.help.iter().cloned()).collect()
@@ -178,19 +181,22 @@ impl ConfigReport {
 
     /// Returns all diagnostics.
     #[must_use]
-    pub fn findings(&self) -> &[Diagnostic] {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn findings(&self) -> &[Diagnostic] {
         &self.findings
     }
 
     /// Returns the number of diagnostics with the given severity.
     #[must_use]
-    pub fn count(&self, severity: Severity) -> usize {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn count(&self, severity: Severity) -> usize {
         self.findings.iter().filter(|f| f.severity == severity).count()
     }
 
     /// Returns `true` if the report contains an error, which makes the configuration unusable.
     #[must_use]
-    pub fn is_refused(&self) -> bool {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) fn is_refused(&self) -> bool {
         self.count(Severity::Error) > 0
     }
 }

@@ -2,26 +2,15 @@
 
 use crate::net::bind::{NetInterface, interfaces};
 use crate::net::failed_to;
+use crate::types::diagnose::{Diagnose, readable_debug};
 use crate::types::names::{Named, list};
 use crate::{Address, ConfigReport, Diagnostic, Message};
 use rgroups_core::SendRefusal;
 use std::io;
 use std::time::Duration;
 
-/// Additional information provided by the errors of this crate.
-pub trait Diagnose: std::error::Error {
-    /// Returns the stable [code](crate::codes), such as `RG0301`.
-    fn code(&self) -> &'static str;
-    /// Returns a suggested fix, if there is one.
-    fn hint(&self) -> Option<String>;
-    /// Returns the equivalent JGroups message code, if there is one.
-    fn jgrp(&self) -> Option<&'static str> {
-        crate::types::codes::find(self.code()).and_then(|c| c.jgrp)
-    }
-}
-
 /// An invalid configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The stack has no such protocol.
@@ -79,6 +68,8 @@ fn did_you_mean(s: &Option<String>) -> String {
     s.as_ref().map(|s| format!(" (did you mean {s:?}?)")).unwrap_or_default()
 }
 
+readable_debug!(ConfigError);
+
 impl Diagnose for ConfigError {
     fn code(&self) -> &'static str {
         match self {
@@ -109,7 +100,7 @@ impl Diagnose for ConfigError {
 }
 
 /// An error from joining a cluster.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// The configuration is invalid.
@@ -186,6 +177,8 @@ pub enum ConnectError {
     #[error("failed to join the cluster: the channel was closed before the join completed")]
     Closed,
 }
+
+readable_debug!(ConnectError);
 
 impl Diagnose for ConnectError {
     fn code(&self) -> &'static str {
@@ -272,7 +265,7 @@ fn bind_address_hint(all: &[NetInterface]) -> String {
 /// An error from sending a message.
 ///
 /// Except for [`SendError::Unacknowledged`], nothing was sent and no sequence number was consumed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
     /// The channel is closed.
@@ -285,10 +278,10 @@ pub enum SendError {
     #[error("message was not sent: {} is not a current member of the cluster", Named(*.0))]
     NotMember(Address),
     /// [`AckOptions::to`](crate::AckOptions::to) is empty, or is set for a unicast.
-    #[error("message was not sent: AckOptions::to {why}")]
+    #[error("message was not sent: AckOptions::to {reason}")]
     InvalidReceivers {
         /// The rule that the list violates.
-        why: &'static str,
+        reason: &'static str,
     },
     /// The message exceeds the size limit of the stack.
     #[error("message was not sent: its size of {size} bytes exceeds the limit of {limit} bytes")]
@@ -306,10 +299,10 @@ pub enum SendError {
         by: Vec<Address>,
     },
     /// The message cannot be represented in the wire format.
-    #[error("failed to encode the message: {why}")]
+    #[error("failed to encode the message: {reason}")]
     Encode {
         /// A description of the part that cannot be encoded.
-        why: String,
+        reason: String,
     },
     /// The operation needs acknowledgements, but the stack has no RSVP.
     #[error(
@@ -349,6 +342,8 @@ pub enum SendError {
         cycle: String,
     },
 }
+
+readable_debug!(SendError);
 
 impl Diagnose for SendError {
     fn code(&self) -> &'static str {
@@ -397,7 +392,7 @@ impl Diagnose for SendError {
 }
 
 /// An error from [`Channel::try_send`](crate::Channel::try_send).
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum TrySendError {
     /// The send would have to wait.
@@ -416,6 +411,8 @@ pub enum TrySendError {
     #[error(transparent)]
     Other(#[from] SendError),
 }
+
+readable_debug!(TrySendError);
 
 impl Diagnose for TrySendError {
     fn code(&self) -> &'static str {
@@ -436,7 +433,7 @@ impl Diagnose for TrySendError {
 }
 
 /// An error from [`Channel::close`](crate::Channel::close). The channel is closed nevertheless.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseError {
     /// The coordinator did not confirm the leave in time. The other members will remove this member
@@ -463,6 +460,8 @@ pub enum CloseError {
     },
 }
 
+readable_debug!(CloseError);
+
 impl Diagnose for CloseError {
     fn code(&self) -> &'static str {
         match self {
@@ -471,14 +470,10 @@ impl Diagnose for CloseError {
             CloseError::Undelivered { .. } => "RG0309",
         }
     }
-
-    fn hint(&self) -> Option<String> {
-        None
-    }
 }
 
 /// An error from a query of an [`Observer`](crate::Observer).
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObserveError {
     /// No member reported a view in time.
@@ -503,6 +498,8 @@ pub enum ObserveError {
     #[error("failed to query the cluster: the observer is closed")]
     Closed,
 }
+
+readable_debug!(ObserveError);
 
 impl Diagnose for ObserveError {
     fn code(&self) -> &'static str {

@@ -2,13 +2,14 @@
 
 use super::names::Named;
 use crate::streamable::Class;
+use crate::types::diagnose::readable_debug;
 use crate::{Address, Diagnose};
 use std::fmt;
 use std::time::Duration;
 
 /// The notification that this member has stopped because of another member, which normally has
 /// [evicted](crate::Channel::evict) it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub struct Evicted {
     /// The member that requested the eviction, or that sent the unreadable messages.
@@ -40,13 +41,11 @@ impl fmt::Display for Evicted {
     }
 }
 
+readable_debug!(Evicted);
+
 impl Diagnose for Evicted {
     fn code(&self) -> &'static str {
         if self.unreadable_class.is_some() { "RG0452" } else { "RG0315" }
-    }
-
-    fn hint(&self) -> Option<String> {
-        crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
     }
 }
 
@@ -60,7 +59,7 @@ pub struct Eviction {
 }
 
 /// An error of [`Channel::evict`](crate::Channel::evict).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EvictError {
     /// The address is not that of another member of the view.
@@ -81,6 +80,8 @@ pub enum EvictError {
     #[error("cannot evict: {0}")]
     Refused(crate::SendError),
 }
+
+readable_debug!(EvictError);
 
 impl Diagnose for EvictError {
     fn code(&self) -> &'static str {

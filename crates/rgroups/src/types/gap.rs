@@ -1,13 +1,14 @@
 //! The notice that a subscription may have missed messages.
 
 use super::names::Named;
+use crate::types::diagnose::readable_debug;
 use crate::{Address, Diagnose};
 
 /// The reason why a subscription may have missed messages at this position in its stream.
 ///
 /// The stream continues. State that is derived from its messages, such as a cache, must be cleared
 /// or [fetched again](crate::topic::Subscription::fetch_state).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Gap {
     /// This member was excluded, or has merged with members from which it was separated.
@@ -43,14 +44,16 @@ pub enum Gap {
         from: Address,
     },
     /// A message does not have the subscription's type.
-    #[error("failed to decode a message of {}: {why}", Named(*from))]
+    #[error("failed to decode a message of {}: {reason}", Named(*from))]
     Decode {
         /// The publisher.
         from: Address,
         /// The decoding error.
-        why: String,
+        reason: String,
     },
 }
+
+readable_debug!(Gap);
 
 impl Diagnose for Gap {
     fn code(&self) -> &'static str {
@@ -58,10 +61,6 @@ impl Diagnose for Gap {
             Self::Decode { .. } => "RG0439",
             _ => "RG0447",
         }
-    }
-
-    fn hint(&self) -> Option<String> {
-        crate::codes::find(self.code()).map(|code| code.remedy.to_owned())
     }
 }
 

@@ -255,13 +255,13 @@ impl Message {
             headers
                 .java
                 .check_foreign()
-                .map_err(|why| SendError::Encode { why: why.to_string() })?;
+                .map_err(|reason| SendError::Encode { reason: reason.to_string() })?;
         }
         if !self.headers().is_empty() {
             let (Payload::Bytes(_) | Payload::Empty, Some(body)) = (&self.payload, self.bytes())
             else {
                 return Err(SendError::Encode {
-                    why: "only byte payloads can have headers".into(),
+                    reason: "only byte payloads can have headers".into(),
                 });
             };
             let headers = self.headers().encode();
@@ -270,7 +270,7 @@ impl Message {
             return Ok(self.into_framed());
         }
         let mut m = self.into_framed();
-        m.body.check().map_err(|why| SendError::Encode { why: why.to_string() })?;
+        m.body.check().map_err(|reason| SendError::Encode { reason: reason.to_string() })?;
         if m.body.as_bytes().is_some_and(|payload| RouteFrame::has_magic(payload)) {
             m.headers.put_extension(wire::Extension::Unframed);
         }

@@ -1,7 +1,8 @@
 //! Errors of state transfer.
 
 use crate::Address;
-use crate::types::error::Diagnose;
+use crate::Diagnose;
+use crate::types::diagnose::readable_debug;
 use std::fmt;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ impl fmt::Display for StateAttempt {
 }
 
 /// An error from fetching or providing a state.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {
     /// Every provider that was tried left or refused.
@@ -75,12 +76,12 @@ pub enum StateError {
     },
     /// The requester has left, has obtained the state from another provider, or has cancelled the
     /// transfer.
-    #[error("state transfer to {by} was aborted: {why}")]
+    #[error("state transfer to {by} was aborted: {reason}")]
     Aborted {
         /// The requester's logical name, if known.
         by: String,
         /// A human-readable reason.
-        why: String,
+        reason: String,
     },
     /// The channel is closed.
     #[error("state transfer failed: the connection to the cluster is closed")]
@@ -93,6 +94,8 @@ fn listed(tried: &[StateAttempt]) -> String {
         _ => tried.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
     }
 }
+
+readable_debug!(StateError);
 
 impl Diagnose for StateError {
     fn code(&self) -> &'static str {

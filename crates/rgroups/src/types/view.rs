@@ -42,7 +42,7 @@ impl View {
         });
         Self {
             metadata: Arc::new(metadata.collect()),
-            id: v.id.into(),
+            id: ViewId::from_core(v.id),
             members: v.members.iter().map(|m| Address(*m)).collect(),
             merged_from: v.subgroups.iter().map(View::from_core).collect(),
         }
@@ -153,8 +153,8 @@ impl View {
     }
 }
 
-impl From<core::ViewId> for ViewId {
-    fn from(id: core::ViewId) -> Self {
+impl ViewId {
+    pub(crate) fn from_core(id: core::ViewId) -> Self {
         Self { creator: Address(id.creator), id: id.id }
     }
 }

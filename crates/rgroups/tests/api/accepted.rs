@@ -135,7 +135,7 @@ fn rsvp_flags_do_not_hide_missing_acknowledgements() {
     let flagged = |flags| Message::multicast("x").with_flags(flags);
     let sent = block_on(ch.send(flagged(Flags::RSVP)));
     assert_eq!(sent, Err(SendError::Unacknowledged { by: vec![non_reader] }));
-    let sync = AckOptions { timeout: Some(Duration::from_millis(200)), ..AckOptions::default() };
+    let sync = AckOptions::default().with_timeout(Duration::from_millis(200));
     let outcome = block_on(ch.send_and_wait(flagged(Flags::RSVP_NB), sync)).expect("sent");
     assert_eq!(outcome.missing, [non_reader]);
 }

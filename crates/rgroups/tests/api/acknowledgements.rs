@@ -4,15 +4,15 @@ use crate::common;
 
 use common::{Kind, Member, TIMEOUT, await_view, cluster, config, join, message, numbered};
 use rgroups::{
-    AckOptions, Address, Channel, Config, Event, Events, Flags, Message, Receiver, SendError,
-    SyncOutcome, block_on,
+    AckOptions, Address, Channel, Config, Event, Events, Flags, Message, SendError, SyncOutcome,
+    block_on,
 };
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 fn send_and_wait(ch: &Channel, message: Message) -> SyncOutcome {
-    let sync = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
+    let sync = AckOptions::default().with_timeout(TIMEOUT);
     block_on(ch.send_and_wait(message, sync)).expect("sent")
 }
 
@@ -20,30 +20,27 @@ fn flush(ch: &Channel) -> SyncOutcome {
     block_on(ch.flush(Some(TIMEOUT))).expect("open")
 }
 
-/// Panics on the message "poison" and forwards the text of all others.
-struct PanickingReceiver(mpsc::Sender<String>);
-
-impl Receiver for PanickingReceiver {
-    async fn message(&mut self, m: Message) {
-        let text = m.text().expect("text");
-        assert_ne!(text, "poison");
-        self.0.send(text.to_owned()).expect("the test is running");
-    }
-}
-
-/// Returns a sender, a member with a [`PanickingReceiver`] receiver, and the texts that it handled.
-fn with_panicking_receiver(config: Config) -> (Member, Channel, mpsc::Receiver<String>) {
+/// Returns a sender, a member that fails to handle the message "poison", and the texts that it handled.
+fn with_failing_receiver(config: Config) -> (Member, Channel, mpsc::Receiver<String>) {
     let mut a = join(&config, "A");
     let (tx, handled) = mpsc::channel();
-    let b =
-        block_on(Channel::builder(config).name("B").connect_with("test", PanickingReceiver(tx)));
+    let Member { ch: b, mut events, .. } = join(&config, "B");
+    thread::spawn(move || {
+        while let Some(event) = block_on(events.next()) {
+            let Event::Message(message) = event else { continue };
+            match message.text().expect("text") {
+                "poison" => events.fail(),
+                text => tx.send(text.to_owned()).expect("the test is running"),
+            }
+        }
+    });
     await_view(&mut a, |v| v.members().len() == 2);
-    (a, b.expect("joins"), handled)
+    (a, b, handled)
 }
 
 #[test]
-fn a_panicking_callback_is_reported_as_failed_and_called_again() {
-    let (a, b, handled) = with_panicking_receiver(config(Kind::InProcess));
+fn delivery_continues_after_a_failed_message() {
+    let (a, b, handled) = with_failing_receiver(config(Kind::InProcess));
     assert_eq!(send_and_wait(&a.ch, Message::multicast("poison")).failed, [b.address()]);
     assert!(send_and_wait(&a.ch, Message::multicast("next")).is_success());
     assert_eq!(handled.try_recv().as_deref(), Ok("next"));
@@ -53,7 +50,7 @@ fn a_panicking_callback_is_reported_as_failed_and_called_again() {
 fn the_failure_of_an_earlier_message_fails_the_next_synchronous_send() {
     let ordered = config(Kind::InProcess).with_total_order().expect("valid");
     for config in [config(Kind::InProcess), ordered] {
-        let (a, b, _handled) = with_panicking_receiver(config);
+        let (a, b, _handled) = with_failing_receiver(config);
         for flags in [Flags::empty(), Flags::OOB, Flags::RSVP_NB] {
             block_on(a.ch.send(Message::multicast("poison").with_flags(flags))).expect("sent");
             let outcome = send_and_wait(&a.ch, Message::multicast("fine"));
@@ -65,7 +62,7 @@ fn the_failure_of_an_earlier_message_fails_the_next_synchronous_send() {
 
 #[test]
 fn a_failure_is_reported_by_the_next_flush() {
-    let (a, b, _handled) = with_panicking_receiver(config(Kind::InProcess));
+    let (a, b, _handled) = with_failing_receiver(config(Kind::InProcess));
     assert!(flush(&a.ch).is_success());
     block_on(a.ch.send(Message::multicast("poison"))).expect("sent");
     assert_eq!(flush(&a.ch).failed, [b.address()]);
@@ -296,7 +293,7 @@ fn empty_subset_and_subset_of_a_unicast_are_refused() {
     let local = a.ch.address();
     let cases = [(Message::multicast("x"), vec![]), (Message::unicast(local, "x"), vec![local])];
     for (message, to) in cases {
-        let options = AckOptions { to: Some(to), ..AckOptions::default() };
+        let options = AckOptions::default().with_receivers(to);
         let result = block_on(a.ch.send_and_wait(message, options));
         assert!(matches!(result, Err(SendError::InvalidReceivers { .. })), "{result:?}");
     }

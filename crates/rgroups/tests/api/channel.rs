@@ -193,7 +193,7 @@ fn synchronous_send_waits_for_consumption(kind: Kind) {
     let members = cluster(&config(kind), 3);
     let ch = members[0].ch.clone();
     let send = move |timeout| {
-        let sync = AckOptions { timeout: Some(timeout), ..AckOptions::default() };
+        let sync = AckOptions::default().with_timeout(timeout);
         block_on(ch.send_and_wait(Message::multicast("read this"), sync)).expect("sent")
     };
     let c = members[2].ch.address();

@@ -246,7 +246,7 @@ fn errors_show_member_names() {
         let error = c.counter("n").timeout(ms(400)).increment().await.unwrap_err();
         assert!(error.to_string().contains("counter \"n\": voter A timed out"), "{error}");
         assert!(error.may_have_applied());
-        let options = CallOptions { timeout: secs(1), ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(secs(1));
         let error = c.call_with(a.address(), SLEEP, &0, options).await.unwrap_err();
         assert_eq!(error.to_string(), "RPC to A timed out");
 

@@ -51,7 +51,7 @@ fn load(path: &Path) -> Option<ConfigReport> {
         "<fork-stacks> is not a protocol stack",
         "expected the root element",
     ];
-    match ConfigLoader::new().without_environment().load_file(path) {
+    match ConfigLoader::new().without_environment().load(path) {
         Ok(config) => Some(config.report().clone()),
         Err(ConfigError::File(report)) => {
             let first = report.findings()[0].message();

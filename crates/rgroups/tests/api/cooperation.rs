@@ -62,7 +62,7 @@ fn sends_and_reads_that_are_ready_at_once_yield() {
         let fork = a.fork("stack", "f").unwrap();
         let mut forked = fork.subscribe();
         let topic = a.topic::<()>("t");
-        let one_way = || CallOptions { wait: Wait::None, ..Default::default() };
+        let one_way = || CallOptions::default().with_wait(Wait::None);
 
         assert!(yields(async || early.fetch_state::<()>(secs(1)).await).await);
         // Each round leaves at least one budget of messages to read.

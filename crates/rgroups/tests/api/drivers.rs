@@ -111,7 +111,7 @@ async fn serves_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
 /// Only the driver's timer can end this wait, as there is no other input.
 async fn fires_timers_while_idle(mode: Mode, kind: Kind) {
     let [(a, _a_events), (b, _unread)] = pair(mode, kind).await;
-    let options = AckOptions { timeout: Some(Duration::from_millis(50)), ..AckOptions::default() };
+    let options = AckOptions::default().with_timeout(Duration::from_millis(50));
     let outcome = a.send_and_wait(Message::unicast(b.address(), "x"), options).await.expect("sent");
     assert_eq!(outcome.missing, [b.address()]);
 }
@@ -201,7 +201,7 @@ fn one_thread() -> tokio::runtime::Runtime {
 
 /// Asserts that `a` still acknowledges the messages of `b`, in the view that both had before.
 fn assert_responsive(a: &Channel, b: &Channel, view: rgroups::ViewId) {
-    let options = AckOptions { level: rgroups::SyncLevel::OnReceive, ..AckOptions::default() };
+    let options = AckOptions::default().with_level(rgroups::SyncLevel::OnReceive);
     let outcome = rgroups::block_on(b.send_and_wait(Message::unicast(a.address(), "x"), options));
     assert_eq!(outcome.expect("sent").missing, []);
     assert_eq!((a.view().id(), b.view().id()), (view, view));

@@ -57,9 +57,9 @@ fn a_counter_can_be_set_swapped_and_deleted() {
     block_on(async {
         assert_eq!(c.get().await, Ok(7));
         assert_eq!(c.set(3).await, Ok(()));
-        assert_eq!(c.compare_and_set(4, 9).await, Ok(false));
+        assert_eq!(c.compare_and_swap(4, 9).await, Ok(3));
         assert_eq!(c.compare_and_swap(3, 9).await, Ok(3));
-        assert_eq!(c.decrement().await, Ok(8));
+        assert_eq!(c.add_and_get(-1).await, Ok(8));
         assert_eq!(c.delete().await, Ok(()));
         assert_eq!(c.get().await, Ok(7));
     });

@@ -3,11 +3,8 @@
 use crate::common;
 
 use common::{Kind, Member, TIMEOUT, await_view, cluster, config, join, message, next, numbered};
-use rgroups::{
-    AckOptions, Channel, Config, ConnectError, Event, Failed, Message, Receiver, SyncEnd, View,
-    block_on, blocking,
-};
-use std::sync::{Arc, OnceLock, mpsc};
+use rgroups::{AckOptions, Channel, Config, ConnectError, Event, Message, SyncEnd, block_on};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -171,56 +168,19 @@ fn cancelled_join_leaves_no_member_behind() {
     await_view(&mut a, |v| v.contains(c.ch.address()) && v.members().len() == 2);
 }
 
-struct Collector(mpsc::Sender<String>);
-
-impl Receiver for Collector {
-    async fn message(&mut self, m: Message) {
-        let _ = self.0.send(m.text().unwrap_or_default().to_owned());
-    }
-
-    async fn view(&mut self, v: View) {
-        let _ = self.0.send(format!("{} members", v.members().len()));
-    }
-}
-
-#[test]
-fn receiver_callbacks_run_in_event_order() {
-    let (calls, seen) = mpsc::channel();
-    let builder = Channel::builder(config(Kind::InProcess)).name("A");
-    let ch = block_on(builder.connect_with("test", Collector(calls))).expect("joins");
-    block_on(ch.send(Message::multicast("one"))).expect("sent");
-    block_on(ch.send(Message::multicast("two"))).expect("sent");
-    let expected = ["1 members", "one", "two"];
-    for e in expected {
-        assert_eq!(seen.recv_timeout(TIMEOUT).as_deref(), Ok(e));
-    }
-    block_on(ch.close()).expect("leaves");
-    assert!(seen.recv_timeout(TIMEOUT).is_err(), "the receiver is dropped");
-}
-
-/// Closes its own channel on the first message.
-struct Closer(Arc<OnceLock<Channel>>, mpsc::Sender<()>);
-
-impl Receiver for Closer {
-    async fn message(&mut self, _: Message) {
-        let Some(ch) = self.0.get().cloned() else { return };
-        // On a slow machine the leave may not be confirmed in time, which is irrelevant here.
-        let _ = ch.close().await;
-        let _ = self.1.send(());
-    }
-}
-
 #[test]
 fn a_receiver_may_close_its_own_channel() {
     for kind in [Kind::InProcess, Kind::Udp, Kind::Tcp] {
         let config = config(kind);
         let mut a = join(&config, "A");
         let (closed, on_close) = mpsc::channel();
-        let own = Arc::new(OnceLock::new());
-        let builder = Channel::builder(config).name("B");
-        let receiver = Closer(Arc::clone(&own), closed);
-        let b = block_on(builder.connect_with("test", receiver)).expect("joins");
-        assert!(own.set(b).is_ok());
+        let mut b = join(&config, "B");
+        thread::spawn(move || {
+            message(&mut b);
+            // On a slow machine the leave may not be confirmed in time, which is irrelevant here.
+            let _ = block_on(b.ch.clone().close());
+            let _ = closed.send(());
+        });
         await_view(&mut a, |v| v.members().len() == 2);
         block_on(a.ch.send(Message::multicast("close"))).expect("sent");
         assert_eq!(on_close.recv_timeout(TIMEOUT), Ok(()), "close returns");
@@ -228,25 +188,18 @@ fn a_receiver_may_close_its_own_channel() {
     }
 }
 
-/// Fails to handle the message "bad".
-struct Failing;
-
-impl Receiver for Failing {
-    async fn message(&mut self, _: Message) {
-        unreachable!("`try_message` is overridden");
-    }
-
-    async fn try_message(&mut self, m: Message) -> Result<(), Failed> {
-        if m.text() == Some("bad") { Err(Failed) } else { Ok(()) }
-    }
-}
-
 #[test]
-fn synchronous_send_reports_failed_callbacks_and_events() {
+fn synchronous_send_reports_failed_messages() {
     let config = config(Kind::InProcess);
     let mut a = join(&config, "A");
-    let b = block_on(Channel::builder(config.clone()).name("B").connect_with("test", Failing));
-    let b = b.expect("joins");
+    let Member { ch: b, mut events, .. } = join(&config, "B");
+    thread::spawn(move || {
+        while let Some(event) = block_on(events.next()) {
+            if matches!(event, Event::Message(m) if m.text() == Some("bad")) {
+                events.fail();
+            }
+        }
+    });
     let mut c = join(&config, "C");
     await_view(&mut a, |v| v.members().len() == 3);
     let c_address = c.ch.address();
@@ -258,7 +211,7 @@ fn synchronous_send_reports_failed_callbacks_and_events() {
         c
     });
     let send = |text: &'static str| {
-        let sync = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
+        let sync = AckOptions::default().with_timeout(TIMEOUT);
         block_on(a.ch.send_and_wait(Message::multicast(text), sync)).expect("sent")
     };
     let bad = send("bad");
@@ -276,15 +229,17 @@ fn synchronous_send_reports_failed_callbacks_and_events() {
 }
 
 #[test]
-fn blocking_api_sends_receives_and_closes() {
+fn block_on_sends_receives_and_closes_without_a_runtime() {
     let builder = Channel::builder(config(Kind::InProcess)).name("A");
-    let (ch, mut events) = blocking::connect(builder, "test").expect("joins");
-    ch.send(Message::multicast("hello")).expect("sent");
-    assert!(matches!(events.next(), Some(Event::View(_))));
-    assert!(matches!(events.next(), Some(Event::Message(m)) if m.text() == Some("hello")));
+    let (ch, mut events) = block_on(builder.connect("test")).expect("joins");
+    block_on(ch.send(Message::multicast("hello"))).expect("sent");
+    assert!(matches!(block_on(events.next()), Some(Event::View(_))));
+    assert!(
+        matches!(block_on(events.next()), Some(Event::Message(m)) if m.text() == Some("hello"))
+    );
     assert_eq!(ch.view().members(), [ch.address()]);
-    ch.close().expect("leaves");
-    assert_eq!(events.next(), None);
+    block_on(ch.close()).expect("leaves");
+    assert_eq!(block_on(events.next()), None);
 }
 
 #[test]

@@ -153,3 +153,22 @@ fn large_map_reaches_a_new_voter() {
         assert_eq!(c.store_status().unwrap().state_losses, 0);
     });
 }
+
+#[test]
+fn an_entry_of_another_type_is_named_or_skipped() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, voter).await;
+        a.map("stock").put("apple".to_owned(), "3".to_owned()).await.unwrap();
+        let stock = b.map::<String, u32>("stock");
+        stock.put("pear".into(), 4).await.unwrap();
+        let replica = stock.replica().await.unwrap();
+        for kind in [failure(stock.list().await), failure(replica.entries())] {
+            assert!(kind.to_string().contains(r#"key "apple""#), "{kind}");
+        }
+
+        let stock = stock.skip_undecodable();
+        let listed = stock.list().await.unwrap().entries;
+        assert!(listed.iter().map(|(key, _)| key).eq(["pear"]));
+        assert_eq!(stock.replica().await.unwrap().entries(), Ok(vec![("pear".into(), 4)]));
+    });
+}

@@ -190,7 +190,7 @@ fn dropped_control_message_does_not_fail_a_synchronous_send() {
     let (sender, to) = (members[1].ch.clone(), members[0].ch.address());
     let sending = std::thread::spawn(move || {
         block_on(sender.send(Message::unicast(to, numbered(COUNTER, 10)))).expect("sent");
-        let options = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
+        let options = AckOptions::default().with_timeout(TIMEOUT);
         block_on(sender.send_and_wait(Message::unicast(to, numbered(0, 10)), options))
     });
     assert_eq!(number(&message(&mut members[0])).1, 0);

@@ -57,7 +57,7 @@ async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
             let result = a.call(b.address(), method, &()).await;
             assert!(matches!(result, Err(CallError::Rpc(RpcError::Remote { .. }))), "{result:?}");
         }
-        let with = |filter| CallOptions { filter: Some(filter), ..CallOptions::default() };
+        let with = |filter| CallOptions::default().with_filter(filter);
         let filter = Filter::new(PING, |_, ()| panic!("a faulty filter"));
         let result = b.call_with(b.address(), PING, &(), with(filter)).await;
         assert_eq!(result, Err(RpcError::Rejected(b.address()).into()));

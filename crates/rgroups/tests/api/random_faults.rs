@@ -177,7 +177,7 @@ impl App {
         let n = self.next_number();
         let published = channel.topic::<i64>("t").publish(&n).await;
         self.record(published.is_ok() || !channel.is_open(), format!("published: {published:?}"));
-        let options = CallOptions { timeout: secs(2), ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(secs(2));
         for (_, result) in
             channel.call_many(Targets::All, NEGATE, &n, options).await.into_iter().flatten()
         {

@@ -30,7 +30,7 @@ fn call_to_a_role_reaches_its_members_or_fails() {
         let worker = join(pingable(net.host("B").builder()).role("worker")).await;
         let _tool = join(net.host("T").builder().role("worker").administrative()).await;
         let call = |role: &str, exclude| {
-            let options = CallOptions { exclude, ..CallOptions::default() };
+            let options = CallOptions::default().with_exclude(exclude);
             web.call_many(Targets::Role(role.into()), PING, &(), options)
         };
         let responses = call("worker", vec![]).await.unwrap();
@@ -123,7 +123,7 @@ fn outcomes_omit_an_administrative_member_that_is_stalled_or_crashed() {
             if is_crashed {
                 host.crash();
             }
-            let options = AckOptions { timeout: Some(ms(100)), ..AckOptions::default() };
+            let options = AckOptions::default().with_timeout(ms(100));
             let sent = a.send_and_wait(Message::multicast("m"), options).await.unwrap();
             assert_eq!(listed(sent).len(), 2);
             assert_eq!(a.call_all(PING, &()).await.unwrap().all_ok().unwrap().len(), 2);

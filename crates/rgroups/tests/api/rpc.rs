@@ -35,7 +35,7 @@ fn pair(group: &[Member]) -> (&Channel, &Channel, Address) {
 }
 
 fn options() -> CallOptions {
-    CallOptions { timeout: TIMEOUT, ..CallOptions::default() }
+    CallOptions::default().with_timeout(TIMEOUT)
 }
 
 /// Registers handlers that add, fail, panic and hang.
@@ -75,7 +75,7 @@ fn call_all_returns_responses_in_view_order() {
 fn excluded_targets_have_no_response() {
     let group = members(3);
     let exclude = vec![group[0].ch.address()];
-    let options = CallOptions { exclude, ..options() };
+    let options = options().with_exclude(exclude);
     let sums = block_on(group[0].ch.call_many(Targets::All, ADD, &(2, 3), options)).expect("sent");
     let called: Vec<_> = sums.ok().map(|(m, _)| m).collect();
     assert_eq!(called, [group[1].ch.address(), group[2].ch.address()]);
@@ -128,7 +128,7 @@ fn nested_rpcs_complete_with_one_thread_per_member() {
     const DEEP: Method<u32, u32> = Method::new("deep");
     let call_back = |caller: Caller, left: u32| async move {
         let Some(left) = left.checked_sub(1) else { return Ok(0) };
-        let options = CallOptions { timeout: caller.remaining(), ..CallOptions::default() };
+        let options = CallOptions::default().with_timeout(caller.remaining());
         let below = caller.channel().call_with(caller.from, DEEP, &left, options).await;
         below.map(|n| n + 1).map_err(|e| e.to_string())
     };
@@ -175,7 +175,7 @@ fn rpc_times_out_if_the_handler_hangs() {
     let (a, b, to) = pair(&group);
     let timeout = Duration::from_millis(300);
     let began = Instant::now();
-    let short = CallOptions { timeout, ..options() };
+    let short = options().with_timeout(timeout);
     let outcome = block_on(a.call_with(to, HANG, &(), short));
     assert_eq!(outcome, Err(RpcError::Timeout { from: to, sent: true }.into()));
     assert!(began.elapsed() >= timeout);
@@ -190,7 +190,7 @@ fn wait_first_does_not_await_other_responses() {
         _ => builder.serve(ADD, |_, _| pending()),
     });
     let a = &group[0].ch;
-    let first = CallOptions { wait: Wait::First, ..options() };
+    let first = options().with_wait(Wait::First);
     let sums = block_on(a.call_many(Targets::All, ADD, &(1, 2), first)).expect("sent");
     assert_eq!(sums.of(group[0].ch.address()), Some(&Ok(3)));
     let other = group[1].ch.address();
@@ -346,7 +346,7 @@ fn rpc_timeout_includes_time_in_the_command_queue() {
         }
     };
     let timeout = Duration::from_secs(2);
-    let options = CallOptions { timeout, ..options() };
+    let options = options().with_timeout(timeout);
     let mut call = pin!(ch.call_many(Targets::All, HANG, &(), options));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(call.as_mut().poll(&mut cx).is_pending());
@@ -365,11 +365,8 @@ fn filter_selects_responses_and_may_reject_all() {
     let group =
         members_with(3, |i, builder| builder.serve(RANK, move |_, ()| async move { Ok(i) }));
     let call = |wait, accepts: fn(usize) -> bool| {
-        let options = CallOptions {
-            wait,
-            filter: Some(Filter::new(RANK, move |_, n| accepts(n))),
-            ..options()
-        };
+        let options =
+            options().with_wait(wait).with_filter(Filter::new(RANK, move |_, n| accepts(n)));
         block_on(group[0].ch.call_many(Targets::All, RANK, &(), options)).expect("called")
     };
     assert_eq!(call(Wait::First, |n| n == 2).into_first(), Some((group[2].ch.address(), 2)));
@@ -403,9 +400,9 @@ fn in_order_serializes_rpcs_per_client_except_oob() {
     let note = |by: &Channel, n: u32, options| {
         block_on(by.call_many(to, NOTE, &n, options)).expect("called");
     };
-    (0..4).for_each(|n| note(a, n, CallOptions { wait: Wait::None, ..options() }));
+    (0..4).for_each(|n| note(a, n, options().with_wait(Wait::None)));
     assert_eq!(gauge(&group[1], "requests", |n| n == 4), 4);
-    note(a, 10, CallOptions { flags: Flags::OOB, ..options() });
+    note(a, 10, options().with_flags(Flags::OOB));
     note(b, 11, options());
     shared.0.notify_one();
     note(a, 4, options());

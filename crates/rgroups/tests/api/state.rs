@@ -4,11 +4,7 @@ use crate::common;
 
 use bytes::Bytes;
 use common::{Kind, Member, cluster, config, join, message, next};
-use rgroups::{
-    AckOptions, Channel, Event, Message, Receiver, StateError, StateResponder, SyncLevel, block_on,
-    blocking,
-};
-use std::sync::mpsc;
+use rgroups::{AckOptions, Channel, Event, Message, StateError, SyncLevel, block_on};
 use std::thread;
 use std::time::Duration;
 
@@ -118,7 +114,7 @@ mod over_tcp {
 fn the_first_member_gets_no_state() {
     let builder = Channel::builder(config(Kind::InProcess)).name("A");
     let (_a, _events, state) =
-        blocking::connect_with_state(builder, "test", STATE_TIMEOUT).expect("joins");
+        block_on(builder.connect_with_state("test", STATE_TIMEOUT)).expect("joins");
     assert_eq!(state, None);
 }
 
@@ -157,7 +153,7 @@ fn a_state_that_arrives_for_a_dropped_reader_is_reported() {
     let ch = a.ch.clone();
     let _served = serve(a);
     block_on(ch.send(Message::multicast(vec![1]))).expect("sent");
-    let contiguous = AckOptions { level: SyncLevel::OnContiguous, ..AckOptions::default() };
+    let contiguous = AckOptions::default().with_level(SyncLevel::OnContiguous);
     block_on(ch.send_and_wait(Message::multicast(vec![2]), contiguous)).expect("sent");
 
     let mut reader = b.ch.fetch_state_stream(None, STATE_TIMEOUT).expect("open");
@@ -207,50 +203,4 @@ fn state_fetch_fails_when_the_channel_closes() {
     let requester = thread::spawn(move || block_on(ch.fetch_state(None, STATE_TIMEOUT)));
     block_on(b.ch.close()).expect("left");
     assert_eq!(requester.join().expect("the thread finishes"), Err(StateError::Closed));
-}
-
-/// A receiver whose state is the first byte of each message.
-struct List {
-    state: Vec<u8>,
-    updates: mpsc::Sender<Vec<u8>>,
-}
-
-impl Receiver for List {
-    async fn message(&mut self, m: Message) {
-        self.state.push(m.bytes().expect("bytes")[0]);
-        let _ = self.updates.send(self.state.clone());
-    }
-
-    async fn get_state(&mut self, request: StateResponder) {
-        let _ = request.send(self.state.clone()).await;
-    }
-
-    async fn set_state(&mut self, state: Bytes) {
-        self.state = state.to_vec();
-    }
-}
-
-#[test]
-fn receivers_provide_and_install_state() {
-    let config = config(Kind::InProcess);
-    let connect = |name: &str| {
-        let (updates, observed) = mpsc::channel();
-        let builder = Channel::builder(config.clone()).name(name);
-        let receiver = List { state: Vec::new(), updates };
-        (block_on(builder.connect_with("test", receiver)).expect("joins"), observed)
-    };
-    let (a, at_a) = connect("A");
-    for n in [1, 2] {
-        block_on(a.send(Message::multicast(vec![n]))).expect("sent");
-    }
-    while at_a.recv_timeout(STATE_TIMEOUT).expect("A receives its own messages") != [1, 2] {}
-    let (b, at_b) = connect("B");
-    let state =
-        block_on(b.fetch_state(None, STATE_TIMEOUT)).expect("a state").expect("provided by A");
-    assert_eq!(state.bytes()[..], [1, 2]);
-    block_on(a.send(Message::multicast(vec![3]))).expect("sent");
-    assert_eq!(at_b.recv_timeout(STATE_TIMEOUT).expect("B receives the message"), [1, 2, 3]);
-    for ch in [b, a] {
-        block_on(ch.close()).expect("left");
-    }
 }

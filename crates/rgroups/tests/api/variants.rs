@@ -65,7 +65,7 @@ fn message_above_the_decompression_limit_fails_the_covering_send() {
                 net.host("B").builder_with(limited).connect("test").await.unwrap();
             until(|| size(&a) == 2).await;
             let failed = async |message| {
-                let options = AckOptions { timeout: Some(secs(5)), ..AckOptions::default() };
+                let options = AckOptions::default().with_timeout(secs(5));
                 a.send_and_wait(message, options).await.unwrap().failed
             };
             let large = "x".repeat(20_000);

@@ -86,7 +86,7 @@ fn failing_api_server_is_reported_once_and_survived() {
         assert_eq!(member.lines().iter().filter(|line| line.contains("401")).count(), 1);
     }
 
-    let config = rgroups::Config::from_file(stack).expect("a valid stack");
+    let config = rgroups::Config::load(stack).expect("a valid stack");
     let listed = super::listed(&config, "demo").expect("the token is valid");
     assert!(listed.len() == 4 && listed.iter().all(|at| at.ip() != address(22, 3)), "{listed:?}");
     let untrusted = config.set("KUBE_PING", "caCertFile", "").expect("an attribute");

@@ -135,7 +135,7 @@ impl Load {
                     Level::Contiguous => SyncLevel::OnContiguous,
                     Level::Deliver => SyncLevel::OnDeliver,
                 };
-                let sync = AckOptions { level, timeout: Some(timeout), to: None };
+                let sync = AckOptions::default().with_level(level).with_timeout(timeout);
                 self.channel.send_and_wait(message, sync).await.map(|o| self.result(&o, view))
             }
         };

@@ -147,7 +147,7 @@ impl RouteLoad {
 
     async fn publish_and_wait(&self) {
         let Some(id) = self.begin(RouteCall::Publish) else { return };
-        let options = AckOptions { timeout: Some(TIMEOUT), ..AckOptions::default() };
+        let options = AckOptions::default().with_timeout(TIMEOUT);
         match self.topic.publish_and_wait_with(&(id, false, String::new()), options).await {
             Ok(outcome) if matches!(outcome.end, SyncEnd::NotSent | SyncEnd::Closed) => {}
             Ok(outcome) => self.accept(id, &outcome.acknowledged),
@@ -158,7 +158,7 @@ impl RouteLoad {
     async fn call(&self, kind: RouteCall) {
         let Some(id) = self.begin(kind) else { return };
         let wait = if kind == RouteCall::OneWay { Wait::None } else { Wait::All };
-        let options = CallOptions { wait, timeout: TIMEOUT, ..CallOptions::default() };
+        let options = CallOptions::default().with_wait(wait).with_timeout(TIMEOUT);
         let Ok(responses) = self.channel.call_many(Targets::All, WORK, &id, options).await else {
             return;
         };

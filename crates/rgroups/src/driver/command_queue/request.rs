@@ -93,6 +93,7 @@ pub(crate) enum Request {
     Inspect(oneshot::Sender<Inspection>),
     Report(oneshot::Sender<crate::MemberReport>),
     /// Fault injection: drops all traffic to and from these peers.
+    #[cfg_attr(not(feature = "unstable"), allow(dead_code))]
     Faults(Vec<SocketAddr>),
     /// Stops without leaving.
     Abort,

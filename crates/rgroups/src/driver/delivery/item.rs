@@ -6,7 +6,6 @@ use crate::driver::shared::Shared;
 use crate::driver::work::Job;
 use crate::types::gap::Gap;
 use crate::{Address, Event};
-use bytes::Bytes;
 use rgroups_core::node::send_cost;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Requested, Respond};
 use rgroups_core::{Message, MessageBatch, MessageList, ServiceRequest, Uuid};
@@ -26,10 +25,9 @@ pub(crate) enum Item {
     },
     Event(Event),
     /// The position of a fetched state in the event stream. `generation` is the number of states
-    /// fetched so far, including this one. `bytes` is set if the state was requested in one piece.
+    /// fetched so far, including this one.
     State {
         generation: u64,
-        bytes: Option<Bytes>,
     },
     Gap(Gap),
     SnapshotRequest(SnapshotRequest),
@@ -42,7 +40,7 @@ impl Item {
             Self::Gap(gap) => Some(gap),
             Self::Overflow { count, .. } => Some(Gap::Overflow { count }),
             Self::Event(Event::MessageSkipped { from, class }) => {
-                Some(Gap::Decode { from, why: format!("{class} has no decoder") })
+                Some(Gap::Decode { from, reason: format!("{class} has no decoder") })
             }
             _ => None,
         }

@@ -145,9 +145,9 @@ impl RequestHandle {
 }
 
 impl PendingRequest {
-    fn refuse(&self, why: &str) {
+    fn refuse(&self, reason: &str) {
         if !self.responded.swap(true, Ordering::Relaxed) {
-            self.handle.respond(StateAnswer::Refused(why.into()));
+            self.handle.respond(StateAnswer::Refused(reason.into()));
         }
     }
 }
@@ -207,9 +207,9 @@ impl SendProgress {
     }
 
     /// Aborts the transfer. The first reason is kept.
-    pub(crate) fn abort(&self, why: Arc<str>) {
+    pub(crate) fn abort(&self, reason: Arc<str>) {
         self.update(|s| {
-            s.abort.get_or_insert(why);
+            s.abort.get_or_insert(reason);
         });
     }
 
@@ -297,8 +297,8 @@ impl StateWriter {
         if let Sink::Socket { conn, .. } = &mut self.sink {
             conn.finish().await;
         }
-        if let Some(why) = self.progress().and_then(SendProgress::abort_reason) {
-            return Err(self.abort_error(&why));
+        if let Some(reason) = self.progress().and_then(SendProgress::abort_reason) {
+            return Err(self.abort_error(&reason));
         }
         let result = self.handle.respond_and_wait(StateAnswer::Ends).await;
         self.finished = true;
@@ -339,8 +339,8 @@ impl StateWriter {
         let Some(progress) = self.progress() else { return Ok(()) };
         let abort = poll_fn(|cx| {
             let mut state = progress.lock();
-            if let Some(why) = &state.abort {
-                return Poll::Ready(Some(Arc::clone(why)));
+            if let Some(reason) = &state.abort {
+                return Poll::Ready(Some(Arc::clone(reason)));
             }
             if self.accepted - state.sent.min(self.accepted) < MAX_BUFFERED {
                 return Poll::Ready(None);
@@ -350,25 +350,25 @@ impl StateWriter {
         });
         match abort.await {
             None => Ok(()),
-            Some(why) => Err(self.abort_error(&why)),
+            Some(reason) => Err(self.abort_error(&reason)),
         }
     }
 
-    fn abort_error(&self, why: &str) -> StateError {
+    fn abort_error(&self, reason: &str) -> StateError {
         if !self.handle.shared.commands.is_open() {
             return StateError::Closed;
         }
         let by = self.handle.shared.label(self.handle.by);
-        StateError::Aborted { by, why: why.to_owned() }
+        StateError::Aborted { by, reason: reason.to_owned() }
     }
 
     fn to_result(&self, result: Option<OpResult>) -> Result<(), StateError> {
         match result {
             None => Err(StateError::Closed),
-            Some(OpResult::Refused(why)) => {
+            Some(OpResult::Refused(reason)) => {
                 let abort_reason = self.progress().and_then(SendProgress::abort_reason);
-                let why = crate::types::error::refusal(why).to_string();
-                Err(self.abort_error(abort_reason.as_deref().unwrap_or(&why)))
+                let reason = crate::types::error::refusal(reason).to_string();
+                Err(self.abort_error(abort_reason.as_deref().unwrap_or(&reason)))
             }
             Some(_) => Ok(()),
         }

@@ -75,8 +75,9 @@ pub struct BindChoice {
 
 impl BindChoice {
     /// Returns the MTU of the interface in bytes, or `None` if no interface has the address or the
-    /// system is not Linux.
+    /// system does not report it.
     #[must_use]
+    #[cfg(feature = "unstable")]
     pub fn mtu(&self) -> Option<usize> {
         interface_mtu(self.ip)
     }
@@ -85,6 +86,7 @@ impl BindChoice {
     /// addresses `listed`: the source has another address of this host, or only the other IP version.
     /// Returns `None` if neither applies.
     #[must_use]
+    #[cfg(feature = "unstable")]
     pub fn conflict_with(&self, listed: &[SocketAddr]) -> Option<String> {
         discovery_conflict(self.ip, listed).map(|conflict| format!("discovery {conflict}"))
     }

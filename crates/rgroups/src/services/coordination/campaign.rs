@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{CoordinationErrorKind, Lock};
+use crate::Diagnose;
 use crate::coop::consume_budget;
 use crate::driver::runtime::first;
 use crate::log::log;
 use crate::panic::contain_async;
+use crate::types::diagnose::readable_debug;
 use crate::watch::Watch;
 
 /// The delay after a job's first failure. Each further failure doubles it.
@@ -21,7 +23,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 pub struct Campaign(Arc<Watch<State>>);
 
 /// A panic of a leader's job. Returned by [`Campaign::failed`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the leader's job panicked in term {term}: {message}")]
 #[non_exhaustive]
 pub struct JobFailure {
@@ -31,6 +33,14 @@ pub struct JobFailure {
     pub message: String,
     /// The time from the failure until the member campaigns again.
     pub backoff: Duration,
+}
+
+readable_debug!(JobFailure);
+
+impl Diagnose for JobFailure {
+    fn code(&self) -> &'static str {
+        "RG0916"
+    }
 }
 
 #[derive(Debug)]

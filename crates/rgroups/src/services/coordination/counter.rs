@@ -23,7 +23,7 @@ use crate::Channel;
 /// let tickets = channel.counter("tickets");
 /// assert_eq!(tickets.increment().await?, 1);
 /// assert_eq!(tickets.add_and_get(10).await?, 11);
-/// assert!(tickets.compare_and_set(11, 0).await?);
+/// assert_eq!(tickets.compare_and_swap(11, 0).await?, 11);
 /// # Ok(()) }
 /// ```
 ///
@@ -94,11 +94,6 @@ impl Counter {
         self.add_and_get(1).await
     }
 
-    /// Subtracts 1 and returns the new value.
-    pub async fn decrement(&self) -> Result<i64, CoordinationError> {
-        self.add_and_get(-1).await
-    }
-
     /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals
     /// `expected` on success.
     pub async fn compare_and_swap(
@@ -107,15 +102,6 @@ impl Counter {
         update: i64,
     ) -> Result<i64, CoordinationError> {
         self.execute("update", CounterAction::CompareAndSwap { expected, update }).await
-    }
-
-    /// Sets the value to `update` if it equals `expected`. Returns `true` on success.
-    pub async fn compare_and_set(
-        &self,
-        expected: i64,
-        update: i64,
-    ) -> Result<bool, CoordinationError> {
-        self.compare_and_swap(expected, update).await.map(|previous| previous == expected)
     }
 
     /// Deletes the counter, so that its next use starts from the initial value.

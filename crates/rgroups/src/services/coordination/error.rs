@@ -3,6 +3,7 @@
 use rgroups_store::{Failure, MAX_OPERATION_BYTES, MAX_REQUESTS, Rejection};
 
 use super::{LockLoss, StoreStatus};
+use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{Address, Diagnose};
 
@@ -10,7 +11,7 @@ use crate::{Address, Diagnose};
 ///
 /// The message names the operation and its object, as in `failed to acquire lock "deploy": it is
 /// held`.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("failed to {operation}: {kind}")]
 pub struct CoordinationError {
     operation: String,
@@ -104,6 +105,30 @@ pub enum CoordinationErrorKind {
 }
 
 impl CoordinationErrorKind {
+    pub(crate) fn from_store(failure: Failure) -> Self {
+        match failure {
+            Failure::Closed => Self::Closed,
+            Failure::Rejected(Rejection::Held) | Failure::NotGranted => Self::Held,
+            Failure::Rejected(Rejection::PermitMismatch(permits)) => {
+                Self::PermitMismatch { permits }
+            }
+            Failure::Rejected(Rejection::StateLost) => Self::StateLost,
+            Failure::Rejected(Rejection::Fenced(token)) => Self::Fenced { token },
+            Failure::Rejected(Rejection::QuotaExceeded(quota)) => Self::QuotaExceeded { quota },
+            Failure::Unavailable(status) => {
+                Self::Unavailable(Box::new(StoreStatus::from_store(*status)))
+            }
+            Failure::TimedOut { leader, status } => Self::Timeout {
+                voter: Address(leader),
+                status: Box::new(StoreStatus::from_store(*status)),
+            },
+            Failure::Uncertain => Self::Uncertain,
+            Failure::NotHeld => Self::Lost(LockLoss::Revoked),
+            Failure::TooMany => Self::TooManyRequests { limit: MAX_REQUESTS as u32 },
+            Failure::TooLarge(size) => Self::TooLarge { size },
+        }
+    }
+
     /// Describes a result of another type than the operation has.
     pub(super) fn unexpected() -> Self {
         Self::Decode("the voters returned the result of another operation".to_owned())
@@ -129,28 +154,7 @@ impl CoordinationError {
     }
 }
 
-impl From<Failure> for CoordinationErrorKind {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Closed => Self::Closed,
-            Failure::Rejected(Rejection::Held) | Failure::NotGranted => Self::Held,
-            Failure::Rejected(Rejection::PermitMismatch(permits)) => {
-                Self::PermitMismatch { permits }
-            }
-            Failure::Rejected(Rejection::StateLost) => Self::StateLost,
-            Failure::Rejected(Rejection::Fenced(token)) => Self::Fenced { token },
-            Failure::Rejected(Rejection::QuotaExceeded(quota)) => Self::QuotaExceeded { quota },
-            Failure::Unavailable(status) => Self::Unavailable(Box::new((*status).into())),
-            Failure::TimedOut { leader, status } => {
-                Self::Timeout { voter: Address(leader), status: Box::new((*status).into()) }
-            }
-            Failure::Uncertain => Self::Uncertain,
-            Failure::NotHeld => Self::Lost(LockLoss::Revoked),
-            Failure::TooMany => Self::TooManyRequests { limit: MAX_REQUESTS as u32 },
-            Failure::TooLarge(size) => Self::TooLarge { size },
-        }
-    }
-}
+readable_debug!(CoordinationError);
 
 impl Diagnose for CoordinationError {
     fn code(&self) -> &'static str {
@@ -171,9 +175,5 @@ impl Diagnose for CoordinationError {
             Kind::Lost(_) | Kind::Fenced { .. } => "RG0915",
             Kind::Encode(_) | Kind::Decode(_) | Kind::UnknownFields => "RG1003",
         }
-    }
-
-    fn hint(&self) -> Option<String> {
-        crate::codes::find(self.code()).map(|code| code.remedy.to_owned())
     }
 }

@@ -95,8 +95,8 @@ pub enum LockLoss {
     Closed,
 }
 
-impl From<store::LockLoss> for LockLoss {
-    fn from(loss: store::LockLoss) -> Self {
+impl LockLoss {
+    pub(crate) fn from_store(loss: store::LockLoss) -> Self {
         match loss {
             store::LockLoss::Expired => Self::Expired,
             store::LockLoss::Revoked => Self::Revoked,
@@ -233,7 +233,8 @@ impl Lock {
         let wait = timeout != Some(Duration::ZERO);
         let request = Acquire { name: self.name.clone(), permits: self.permits, wait };
         let result = guard.store.store.acquire(hold, request, timeout.filter(|_| wait)).await;
-        guard.token = result.map_err(|failure| self.error("acquire", failure.into()))?;
+        guard.token = result
+            .map_err(|failure| self.error("acquire", CoordinationErrorKind::from_store(failure)))?;
         Ok(guard)
     }
 }
@@ -300,7 +301,7 @@ impl LockGuard {
         if loss.is_none() && self.store.lease() <= now {
             *loss = Some(store::LockLoss::Expired);
         }
-        loss.map(LockLoss::from)
+        loss.map(LockLoss::from_store)
     }
 
     /// Waits until the lock is lost. From then on, another member may hold it.
@@ -353,7 +354,11 @@ impl LockGuard {
             coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }
-        self.store.store.unlock(self.hold).await.map_err(|why| lock.error("release", why.into()))
+        self.store
+            .store
+            .unlock(self.hold)
+            .await
+            .map_err(|why| lock.error("release", CoordinationErrorKind::from_store(why)))
     }
 }
 

@@ -73,6 +73,7 @@ struct Inner {
     timeout: Duration,
     lifetime: Lifetime,
     fence: Option<u64>,
+    skips_undecodable: bool,
 }
 
 /// The entries of a map at one revision. Returned by [`Map::list`].
@@ -107,6 +108,7 @@ impl Channel {
             timeout: DEFAULT_TIMEOUT,
             lifetime: Lifetime::Unlimited,
             fence: None,
+            skips_undecodable: false,
         };
         Map { inner, types: PhantomData }
     }
@@ -276,6 +278,14 @@ impl<K, V, C> Map<K, V, C> {
         self
     }
 
+    /// Makes [`Map::list`] and [`MapReplica::entries`] omit the entries whose key or value has another
+    /// type. Default: they fail with [`Decode`](Kind::Decode), which names the first such key.
+    #[must_use]
+    pub fn skip_undecodable(mut self) -> Self {
+        self.inner.skips_undecodable = true;
+        self
+    }
+
     /// Returns a handle that encodes and decodes keys and values with another codec.
     #[must_use]
     pub fn with_codec<D: Codec>(self) -> Map<K, V, D> {
@@ -306,7 +316,13 @@ impl<K, V, C> Map<K, V, C> {
         coop::consume_budget().await;
         let watch = watch.map_err(&error)?;
         self.inner.load(&watch, local.wait_for(LocalMap::loaded)).await.map_err(error)?;
-        Ok(MapReplica { name: Arc::clone(&self.inner.name), local, watch, types: PhantomData })
+        Ok(MapReplica {
+            name: Arc::clone(&self.inner.name),
+            local,
+            watch,
+            skips_undecodable: self.inner.skips_undecodable,
+            types: PhantomData,
+        })
     }
 
     /// Subscribes to the changes after `revision`, which comes from a [`Listing`] or an earlier event.
@@ -366,9 +382,11 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         let (stored, revision) = self.inner.list().await.map_err(&error)?;
         let mut entries = Vec::with_capacity(stored.len());
         for (key, Record { value, version, .. }) in stored {
-            let key = map_keys::decode_key::<C, K>(&key).map_err(|why| error(Kind::Decode(why)))?;
-            entries
-                .push((key, Versioned { value: decode::<C, V>(&value).map_err(&error)?, version }));
+            match map_keys::decode_entry::<C, K, V>(&key, &value) {
+                Ok((key, value)) => entries.push((key, Versioned { value, version })),
+                Err(_) if self.inner.skips_undecodable => {}
+                Err(reason) => return Err(error(Kind::Decode(reason))),
+            }
         }
         Ok(Listing { revision, entries })
     }

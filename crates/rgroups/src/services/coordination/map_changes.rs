@@ -19,7 +19,7 @@ use crate::watch::{Listener, Watch, stream};
 const CAPACITY: usize = 16_000_000;
 
 /// An event of a [`Map`](super::Map).
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MapEvent<K, V> {
     /// A key was inserted or updated.
@@ -51,7 +51,7 @@ pub enum MapEvent<K, V> {
     /// A changed entry does not have this map's types.
     Undecodable {
         /// The decoding error.
-        why: String,
+        reason: String,
     },
 }
 
@@ -121,7 +121,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned, C: Codec> MapChanges<K, V, C> {
         }));
         Poll::Ready(next.map(|item| match item {
             Item::Change(change) => {
-                Self::typed(change).unwrap_or_else(|why| MapEvent::Undecodable { why })
+                Self::typed(change).unwrap_or_else(|reason| MapEvent::Undecodable { reason })
             }
             Item::StateLost => MapEvent::StateLost,
             Item::Missed => MapEvent::Missed,

@@ -39,3 +39,18 @@ pub(super) fn decode_key<C: Codec, K: DeserializeOwned>(stored: &[u8]) -> Result
         [ESCAPE, bytes @ ..] | bytes => codec::decode::<C, K>(bytes),
     }
 }
+
+/// Decodes an entry. The error names its key.
+pub(super) fn decode_entry<C: Codec, K: DeserializeOwned, V: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(K, V), String> {
+    let with_key = |reason| match key {
+        [TEXT, text @ ..] => format!("key {:?}: {reason}", String::from_utf8_lossy(text)),
+        _ => format!("encoded key {key:02x?}: {reason}"),
+    };
+    Ok((
+        decode_key::<C, K>(key).map_err(with_key)?,
+        codec::decode::<C, V>(value).map_err(with_key)?,
+    ))
+}

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::map_changes::{ChangeQueue, Item};
-use super::map_keys::{decode_key, encode_key};
+use super::map_keys::{decode_entry, encode_key};
 use super::service::WatchGuard;
 use super::{CoordinationError, CoordinationErrorKind as Kind, MapChanges};
 use crate::codec::{Cbor, Codec, decode};
@@ -26,6 +26,7 @@ pub struct MapReplica<K, V, C = Cbor> {
     pub(super) name: Arc<str>,
     pub(super) local: Arc<Watch<LocalMap>>,
     pub(super) watch: Arc<WatchGuard>,
+    pub(super) skips_undecodable: bool,
     pub(super) types: Types<K, V, C>,
 }
 
@@ -177,23 +178,32 @@ impl<K, V: DeserializeOwned, C: Codec> MapReplica<K, V, C> {
     /// Returns all entries, in the order of their encoded keys. Strings are in lexicographic order.
     ///
     /// # Errors
-    /// Fails if a key or a value has another type.
+    /// Fails if a key or a value has another type, unless the map
+    /// [skips such entries](super::Map::skip_undecodable).
     pub fn entries(&self) -> Result<Vec<(K, V)>, CoordinationError>
     where
         K: DeserializeOwned,
     {
         let entries = self.local.borrow().entries.clone().unwrap_or_default();
-        let typed =
-            |(key, value): (Bytes, Bytes)| Ok((decode_key::<C, K>(&key)?, decode::<C, V>(&value)?));
-        let entries: Result<_, String> = entries.into_iter().map(typed).collect();
-        entries.map_err(|why| self.error(Kind::Decode(why)))
+        entries
+            .iter()
+            .map(|(key, value)| decode_entry::<C, K, V>(key, value))
+            .filter(|entry| entry.is_ok() || !self.skips_undecodable)
+            .collect::<Result<_, _>>()
+            .map_err(|why| self.error(Kind::Decode(why)))
     }
 }
 
 impl<K, V, C> Clone for MapReplica<K, V, C> {
     fn clone(&self) -> Self {
         let (local, watch) = (Arc::clone(&self.local), Arc::clone(&self.watch));
-        Self { name: Arc::clone(&self.name), local, watch, types: PhantomData }
+        Self {
+            name: Arc::clone(&self.name),
+            local,
+            watch,
+            skips_undecodable: self.skips_undecodable,
+            types: PhantomData,
+        }
     }
 }
 

@@ -50,6 +50,6 @@ impl Channel {
     ) -> Result<Outcome, CoordinationErrorKind> {
         let service = coop::charge_error(self.store()).await?;
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::Coordination);
-        Ok(service.store.execute(request, timeout).await?)
+        service.store.execute(request, timeout).await.map_err(CoordinationErrorKind::from_store)
     }
 }

@@ -275,7 +275,7 @@ impl store::Host for StoreHost {
                 Ok(()) => state.phase = Phase::Running,
                 Err(reason) => state.phase = Phase::Failed(reason),
             }),
-            Notice::Status(status) => self.set_status(status.into()),
+            Notice::Status(status) => self.set_status(StoreStatus::from_store(status)),
             Notice::Tick => self.check_shortage(),
             Notice::Lease(until) => self.lease.store((Time::ZERO + until).0, Ordering::Release),
             Notice::LockLost(hold, why) => {

@@ -74,8 +74,8 @@ pub struct StoreCopy {
     pub bytes: u64,
 }
 
-impl From<store::Status> for StoreStatus {
-    fn from(status: store::Status) -> Self {
+impl StoreStatus {
+    pub(crate) fn from_store(status: store::Status) -> Self {
         let availability = match status.availability {
             store::Availability::Synchronizing => Availability::Synchronizing,
             store::Availability::Founding => Availability::Founding,
@@ -103,9 +103,7 @@ impl From<store::Status> for StoreStatus {
             is_ready: status.is_settled && availability == Availability::Available,
         }
     }
-}
 
-impl StoreStatus {
     pub(super) fn reachable_voters(&self) -> u32 {
         self.voters.iter().filter(|voter| voter.is_reachable).count() as u32
     }

@@ -2,7 +2,8 @@
 //!
 //! The COUNTER protocol layer does the work; this module submits operations to it.
 
-use crate::types::error::Diagnose;
+use crate::Diagnose;
+use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{Address, Channel, SendError};
 use rgroups_core::services::counter::CounterAction;
@@ -27,7 +28,7 @@ use std::time::Duration;
 /// let tickets = jgroups::Counter::new(&ch, "tickets");
 /// assert_eq!(tickets.increment().await?, 1);
 /// assert_eq!(tickets.add_and_get(10).await?, 11);
-/// assert!(tickets.compare_and_set(11, 0).await?);
+/// assert_eq!(tickets.compare_and_swap(11, 0).await?, 11);
 /// # ch.close().await?;
 /// # Ok(()) }) }
 /// ```
@@ -47,7 +48,7 @@ pub struct Counter {
 }
 
 /// An error from a counter operation.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CounterError {
     /// The stack has no COUNTER. The operation had no effect.
@@ -66,10 +67,10 @@ pub enum CounterError {
         asked: Address,
     },
     /// The coordinator refused the operation.
-    #[error("the coordinator refused the counter operation: {why}")]
+    #[error("the coordinator refused the counter operation: {reason}")]
     Refused {
         /// The coordinator's reason.
-        why: String,
+        reason: String,
     },
     /// This member has too many pending counter operations. The operation had no effect.
     #[error("counter operation was refused: too many operations are pending (limit {limit})")]
@@ -85,6 +86,8 @@ pub enum CounterError {
     },
 }
 
+readable_debug!(CounterError);
+
 impl Diagnose for CounterError {
     fn code(&self) -> &'static str {
         match self {
@@ -94,10 +97,6 @@ impl Diagnose for CounterError {
             CounterError::Refused { .. } => "RG0904",
             CounterError::TooMany { .. } | CounterError::NameTooLong { .. } => "RG0905",
         }
-    }
-
-    fn hint(&self) -> Option<String> {
-        crate::types::codes::find(self.code()).map(|c| c.remedy.to_owned())
     }
 }
 
@@ -145,20 +144,10 @@ impl Counter {
         self.add_and_get(1).await
     }
 
-    /// Subtracts 1 and returns the new value.
-    pub async fn decrement(&self) -> Result<i64, CounterError> {
-        self.add_and_get(-1).await
-    }
-
     /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals
     /// `expected` on success.
     pub async fn compare_and_swap(&self, expected: i64, update: i64) -> Result<i64, CounterError> {
         self.execute(CounterAction::CompareAndSwap { expected, update }).await
-    }
-
-    /// Sets the value to `update` if it equals `expected`. Returns `true` on success.
-    pub async fn compare_and_set(&self, expected: i64, update: i64) -> Result<bool, CounterError> {
-        self.compare_and_swap(expected, update).await.map(|previous| previous == expected)
     }
 
     /// Deletes the counter, so that its next use starts from the initial value.
@@ -180,7 +169,7 @@ fn failure(f: CounterFailure) -> CounterError {
     match f {
         CounterFailure::NotInStack => CounterError::NotInStack,
         CounterFailure::TimedOut { asked } => CounterError::Timeout { asked: Address(asked) },
-        CounterFailure::Refused { why } => CounterError::Refused { why },
+        CounterFailure::Refused { why: reason } => CounterError::Refused { reason },
         CounterFailure::TooMany { limit } => CounterError::TooMany { limit },
         CounterFailure::NameTooLong { limit } => CounterError::NameTooLong { limit },
         // The remaining failures mean that the channel closed or that the operation was cancelled.

@@ -59,7 +59,8 @@ impl Monitor {
     ///
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
-    pub async fn report(&self) -> Result<MemberReport, NotReady> {
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
+    pub(crate) async fn report(&self) -> Result<MemberReport, NotReady> {
         let (reply, response) = oneshot::channel();
         self.0.commands.push(Request::Report(reply));
         let clock = self.0.clock;

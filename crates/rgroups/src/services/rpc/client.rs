@@ -80,7 +80,7 @@ impl Channel {
         args: &A,
         options: CallOptions,
     ) -> Result<Responses<T, CallError<E>>, RpcError> {
-        let args = codec::encode::<C, A>(args).map_err(|why| RpcError::Encode { why });
+        let args = codec::encode::<C, A>(args).map_err(|reason| RpcError::Encode { reason });
         let args = coop::charge_error(args).await?;
         let invocation = Invocation::Bytes { method: method.name().to_owned(), args };
         let responses = invoke(self, to.into(), invocation, options).await?;
@@ -88,7 +88,7 @@ impl Channel {
         Ok(Responses::with(responses, |from, status| match status {
             Status::Failed(Failure::Typed(error)) => Err(match codec::decode::<C, E>(&error) {
                 Ok(error) => CallError::Handler(error),
-                Err(why) => RpcError::Decode { from, why }.into(),
+                Err(reason) => RpcError::Decode { from, reason }.into(),
             }),
             status => Ok(outcome(from, status, method.name(), read)?),
         }))
@@ -139,7 +139,9 @@ pub(crate) async fn invoke(
         Invocation::Bytes { method, .. } => rgroups_core::wire::check_name(method),
         Invocation::Values(call) => call.check(),
     };
-    coop::charge_error(writable).await.map_err(|why| RpcError::Encode { why: why.to_string() })?;
+    coop::charge_error(writable)
+        .await
+        .map_err(|reason| RpcError::Encode { reason: reason.to_string() })?;
     let _timer = channel.shared().timings.start(Timed::Rpc(match &invocation {
         Invocation::Bytes { method, .. } => method,
         Invocation::Values(call) => match &call.method {
@@ -152,8 +154,8 @@ pub(crate) async fn invoke(
     let jgroups_target = plan.members.iter().map(|m| Address(*m)).find(|m| !m.is_rgroups());
     if let (Some(member), false) = (jgroups_target, options.headers.is_empty()) {
         let name = channel.shared().label(member);
-        let why = format!("the call has headers, which the JGroups member {name} cannot read");
-        return coop::charge_error(Err(RpcError::Encode { why })).await;
+        let reason = format!("the call has headers, which the JGroups member {name} cannot read");
+        return coop::charge_error(Err(RpcError::Encode { reason })).await;
     }
     let route = route_of(&invocation);
     if let Invocation::Bytes { method, args } = &invocation
@@ -182,7 +184,7 @@ pub(crate) async fn invoke(
             Ok(plan.members.into_iter().map(unsent).collect())
         }
         Err(SendRefusal::TooManyCalls { limit }) => Err(RpcError::TooManyCalls { limit }),
-        Err(why) => Err(refusal(why).into()),
+        Err(reason) => Err(refusal(reason).into()),
     }
 }
 

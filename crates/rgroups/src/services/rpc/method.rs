@@ -82,7 +82,7 @@ impl<A, T, E, C> fmt::Debug for Method<A, T, E, C> {
 }
 
 /// The error of a call to a [`Method`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError<E> {
     /// The handler ran and returned this error.
     #[error("the RPC handler failed: {0}")]
@@ -92,10 +92,23 @@ pub enum CallError<E> {
     Rpc(#[from] RpcError),
 }
 
+const HANDLER_FAILED: &str = "RG0807";
+
+impl<E: fmt::Debug> fmt::Debug for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Handler(error) => {
+                write!(f, "the RPC handler failed: {error:?} [{HANDLER_FAILED}]")
+            }
+            Self::Rpc(error) => fmt::Debug::fmt(error, f),
+        }
+    }
+}
+
 impl<E: fmt::Debug + fmt::Display> Diagnose for CallError<E> {
     fn code(&self) -> &'static str {
         match self {
-            Self::Handler(_) => "RG0807",
+            Self::Handler(_) => HANDLER_FAILED,
             Self::Rpc(error) => error.code(),
         }
     }

@@ -1,7 +1,8 @@
 //! Options, responses and errors of an RPC.
 
+use crate::Diagnose;
 use crate::codec::printable;
-use crate::types::error::Diagnose;
+use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{Address, Flags, Headers, SendError};
 use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 /// Options for an RPC (JGroups `RequestOptions`).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CallOptions {
     /// The responses to wait for. Default: [`Wait::All`].
     pub wait: Wait,
@@ -27,6 +29,50 @@ pub struct CallOptions {
     pub headers: Headers,
 }
 
+impl CallOptions {
+    /// Sets [`wait`](Self::wait).
+    #[must_use]
+    pub fn with_wait(mut self, wait: Wait) -> Self {
+        self.wait = wait;
+        self
+    }
+
+    /// Sets [`timeout`](Self::timeout).
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets [`flags`](Self::flags).
+    #[must_use]
+    pub fn with_flags(mut self, flags: Flags) -> Self {
+        self.flags = flags;
+        self
+    }
+
+    /// Sets [`exclude`](Self::exclude).
+    #[must_use]
+    pub fn with_exclude(mut self, exclude: impl IntoIterator<Item = Address>) -> Self {
+        self.exclude = exclude.into_iter().collect();
+        self
+    }
+
+    /// Sets [`filter`](Self::filter).
+    #[must_use]
+    pub fn with_filter(mut self, filter: super::Filter) -> Self {
+        self.filter = Some(filter);
+        self
+    }
+
+    /// Sets [`headers`](Self::headers).
+    #[must_use]
+    pub fn with_headers(mut self, headers: Headers) -> Self {
+        self.headers = headers;
+        self
+    }
+}
+
 impl Default for CallOptions {
     fn default() -> Self {
         Self {
@@ -41,7 +87,7 @@ impl Default for CallOptions {
 }
 
 /// An error of a whole RPC, or of one of its targets.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RpcError {
     /// The request was not sent. The exception is [`SendError::Closed`] for an RPC that was in flight
@@ -62,10 +108,10 @@ pub enum RpcError {
         role: Option<String>,
     },
     /// The arguments could not be encoded. The request was not sent.
-    #[error("failed to encode the RPC arguments: {why}")]
+    #[error("failed to encode the RPC arguments: {reason}")]
     Encode {
         /// The encoding error.
-        why: String,
+        reason: String,
     },
     /// The target did not respond before the timeout.
     #[error("RPC to {} timed out{}", Named(*from), if *sent { "" } else { " before it was sent" })]
@@ -131,12 +177,12 @@ pub enum RpcError {
     )]
     MissingFromState(Address),
     /// The response does not have the expected type.
-    #[error("failed to decode the response from {}: {why}", Named(*from))]
+    #[error("failed to decode the response from {}: {reason}", Named(*from))]
     Decode {
         /// The target.
         from: Address,
         /// The decoding error.
-        why: String,
+        reason: String,
     },
     /// The RPC completed before the target responded, because it had enough responses
     /// ([`CallOptions::wait`]).
@@ -149,6 +195,8 @@ pub enum RpcError {
     #[error("the RPC's response filter rejected the response from {}", Named(*.0))]
     Rejected(Address),
 }
+
+readable_debug!(RpcError);
 
 impl Diagnose for RpcError {
     fn code(&self) -> &'static str {
@@ -294,7 +342,7 @@ pub(super) fn outcome<T>(
 ) -> Result<T, RpcError> {
     Err(match status {
         Status::Answered(reply) => {
-            return read(reply).map_err(|why| RpcError::Decode { from, why });
+            return read(reply).map_err(|reason| RpcError::Decode { from, reason });
         }
         Status::Failed(Failure::Error { class, message }) => {
             RpcError::Remote { from, class, message }

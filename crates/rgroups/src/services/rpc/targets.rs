@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 /// The targets of an RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Targets {
     /// Every member of the view, including this one, except for
     /// [administrative](crate::ChannelBuilder::administrative) members.
@@ -46,7 +47,7 @@ fn resolve(
 ) -> Result<Option<Vec<Uuid>>, RpcError> {
     let is_included = |member: &Address| !exclude.contains(member);
     match to {
-        Targets::These(members) => Ok(Some(members.into_iter().map(Uuid::from).collect())),
+        Targets::These(members) => Ok(Some(members.into_iter().map(|member| member.0).collect())),
         Targets::All => {
             if channel.address().is_administrative()
                 && !channel.view().application_members().any(|m| is_included(&m))
@@ -57,7 +58,9 @@ fn resolve(
                 return Ok(None);
             }
             let view = channel.view();
-            Ok(Some(view.application_members().filter(is_included).map(Uuid::from).collect()))
+            Ok(Some(
+                view.application_members().filter(is_included).map(|member| member.0).collect(),
+            ))
         }
         Targets::Role(role) => {
             let mut members = channel.view().with_role(&role);
@@ -65,7 +68,7 @@ fn resolve(
             if members.is_empty() {
                 return Err(RpcError::NoTargets { role: Some(role) });
             }
-            Ok(Some(members.into_iter().map(Uuid::from).collect()))
+            Ok(Some(members.into_iter().map(|member| member.0).collect()))
         }
     }
 }
@@ -95,7 +98,7 @@ impl Plan {
         let mut is_multicast = false;
         if is_all || members.len() > 1 {
             let view = channel.shared().installed_view();
-            let mut all = view.application_members().map(Uuid::from);
+            let mut all = view.application_members().map(|member| member.0);
             let is_everyone = if is_all {
                 members.extend(all);
                 true

@@ -35,6 +35,7 @@ impl From<i16> for MethodName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants are named after Java types")]
 #[repr(u8)]
+#[non_exhaustive]
 pub enum JavaClass {
     Boolean = 1,
     BoxedBoolean = 2,

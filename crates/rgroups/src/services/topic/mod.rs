@@ -56,6 +56,7 @@ use rgroups_core::wire::{self, Body};
 use crate::codec::{Cbor, Encoder};
 use crate::driver::delivery::{Inbox, Routes};
 use crate::log::log;
+use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
 
@@ -76,7 +77,7 @@ pub struct Topic<T, C = Cbor> {
 }
 
 /// An error from publishing to a topic or fetching its state.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopicError {
     /// The channel refused the message.
@@ -94,12 +95,12 @@ pub enum TopicError {
         member: Address,
     },
     /// The value cannot be encoded, or the topic's name exceeds 255 bytes. Nothing was sent.
-    #[error("failed to publish to topic {topic:?}: {why}")]
+    #[error("failed to publish to topic {topic:?}: {reason}")]
     Encode {
         /// The topic.
         topic: String,
         /// The cause.
-        why: String,
+        reason: String,
     },
     /// [`Topic::try_publish`] would have to wait. Nothing was sent.
     #[error(
@@ -113,14 +114,16 @@ pub enum TopicError {
         blocked_on: Option<Address>,
     },
     /// [`Subscription::fetch_state`] failed.
-    #[error("failed to fetch the state of topic {topic:?}: {why}")]
+    #[error("failed to fetch the state of topic {topic:?}: {reason}")]
     State {
         /// The topic.
         topic: String,
         /// The cause.
-        why: String,
+        reason: String,
     },
 }
+
+readable_debug!(TopicError);
 
 impl Diagnose for TopicError {
     fn code(&self) -> &'static str {
@@ -289,8 +292,8 @@ impl<T, C: Encoder<T>> Topic<T, C> {
             return Err(TopicError::JGroupsMember { topic: topic(), member });
         }
         if self.name.len() > MAX_NAME {
-            let why = format!("the name is longer than {MAX_NAME} bytes");
-            return Err(TopicError::Encode { topic: topic(), why });
+            let reason = format!("the name is longer than {MAX_NAME} bytes");
+            return Err(TopicError::Encode { topic: topic(), reason });
         }
         let headers = self.headers.with_trace_context().encode();
         let start =
@@ -299,7 +302,7 @@ impl<T, C: Encoder<T>> Topic<T, C> {
             start.write(frame);
             C::encode_value(value, frame)
         });
-        frame.map_err(|why| TopicError::Encode { topic: topic(), why: why.to_string() })
+        frame.map_err(|reason| TopicError::Encode { topic: topic(), reason: reason.to_string() })
     }
 }
 
@@ -314,7 +317,7 @@ async fn send(
 ) -> Result<(), TopicError> {
     let mut frame = match frame {
         Ok(frame) => frame,
-        Err(why) => return coop::charge_error(Err(why)).await,
+        Err(reason) => return coop::charge_error(Err(reason)).await,
     };
     if !channel.send_plain(route, &mut frame) {
         // Boxed, so that the future is small in the common case.

@@ -173,8 +173,8 @@ impl StateRequest {
         let (request, mut response) = *self.0;
         request.respond(match Cbor::encode_into(state, &mut response) {
             Ok(()) => CallAnswer::Done(Reply::Bytes(response.into())),
-            Err(why) => {
-                let message = format!("failed to encode the state: {why}");
+            Err(reason) => {
+                let message = format!("failed to encode the state: {reason}");
                 CallAnswer::Failed(Failure::Error { class: None, message })
             }
         });
@@ -242,7 +242,7 @@ impl<T, C> Subscription<T, C> {
         timeout: Duration,
     ) -> Result<Option<S>, TopicError> {
         let inbox = Arc::clone(self.reader.inbox());
-        let error = |why| TopicError::State { topic: inbox.route.name(), why };
+        let error = |reason| TopicError::State { topic: inbox.route.name(), reason };
         let Some(channel) = self.channel.get() else {
             crate::coop::consume_budget().await;
             return Err(error("the member has not joined yet".to_owned()));
@@ -260,7 +260,8 @@ impl<T, C> Subscription<T, C> {
             let extents = split_extents(&mut response);
             let extents = extents.ok_or_else(|| error("the response is malformed".into()))?;
             let decoded = codec::decode::<Cbor, S>(&response);
-            state = Some(decoded.map_err(|why| error(format!("failed to decode it: {why}")))?);
+            state =
+                Some(decoded.map_err(|reason| error(format!("failed to decode it: {reason}")))?);
             self.progress.restart_from(extents);
         }
         role.1 = SnapshotRole::Provider;
@@ -315,14 +316,14 @@ async fn fetch(
                 Some(Err(RpcError::MissingFromState(member))) => {
                     should_retry |= seniors.contains(&member) || !has_state
                 }
-                Some(Err(why @ (RpcError::Left(_) | RpcError::NotMember(_)))) => {
+                Some(Err(reason @ (RpcError::Left(_) | RpcError::NotMember(_)))) => {
                     should_retry = true;
                     if !has_state {
-                        lost_provider = Some(why.to_string());
+                        lost_provider = Some(reason.to_string());
                     }
                 }
-                Some(Err(why @ RpcError::Timeout { .. })) => return Err(why.to_string()),
-                Some(Err(why)) => failures.push(why.to_string()),
+                Some(Err(reason @ RpcError::Timeout { .. })) => return Err(reason.to_string()),
+                Some(Err(reason)) => failures.push(reason.to_string()),
             }
         }
         if !should_retry && !failures.is_empty() {
@@ -368,7 +369,7 @@ async fn await_delivery(channel: &Channel, deadline: Time) -> Result<Vec<Uuid>, 
     let barrier = commands.call(op, Command::AwaitDelivery(op), None, None, None);
     match clock.timeout_at(deadline, barrier).await {
         Some(OpResult::Synced(outcome)) => Ok([outcome.left, outcome.failed].concat()),
-        Some(OpResult::Refused(why)) => Err(refusal(why).to_string()),
+        Some(OpResult::Refused(reason)) => Err(refusal(reason).to_string()),
         _ => Err("timed out waiting for all members to receive the earlier messages".to_owned()),
     }
 }

@@ -208,7 +208,7 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
 
 #[inline(always)]
 fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
-    let gap = |why: &str| Item::Gap(Gap::Decode { from: source, why: printable(why) });
+    let gap = |reason: &str| Item::Gap(Gap::Decode { from: source, reason: printable(reason) });
     let Some(frame) = RouteFrame::read(&payload) else { return gap("its frame is malformed") };
     let mut headers = Headers::new();
     if !frame.headers.is_empty() {
@@ -220,7 +220,7 @@ fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
     payload.advance(payload.len() - frame.body.len());
     match C::decode_value(payload) {
         Ok(value) => Item::Message(TopicMessage { source, value, headers }),
-        Err(why) => gap(&why.to_string()),
+        Err(reason) => gap(&reason.to_string()),
     }
 }
 
@@ -258,7 +258,7 @@ struct EarlySubscription {
 impl Extension for EarlySubscription {
     fn start(&self, owner: &Arc<Owner>, _seed: u64) -> Result<(), ConnectError> {
         let route = &self.inbox.route;
-        let why = if route.name().len() > MAX_NAME {
+        let reason = if route.name().len() > MAX_NAME {
             format!("its name is longer than {MAX_NAME} bytes")
         } else if self.channel.strong_count() == 0 || Routes::add(&owner.shared, &self.inbox) {
             return Ok(());
@@ -266,7 +266,7 @@ impl Extension for EarlySubscription {
             "the subscription belongs to an earlier join; subscribe after cloning the builder"
                 .into()
         };
-        Err(ConfigError::Stack(vec![format!("cannot subscribe to {route}: {why}")]).into())
+        Err(ConfigError::Stack(vec![format!("cannot subscribe to {route}: {reason}")]).into())
     }
 
     fn joined(&self, channel: &Channel) {

@@ -224,7 +224,7 @@ impl App {
             1 => (SyncLevel::OnContiguous, None),
             _ => (SyncLevel::OnDeliver, Some(self.begin_sync(Some(payload.0)))),
         };
-        let options = AckOptions { level, timeout: Some(secs(30)), to: None };
+        let options = AckOptions::default().with_level(level).with_timeout(secs(30));
         let topic = channel.topic::<Payload>(topic);
         let outcome = match topic.publish_and_wait_with(&payload, options).await {
             Ok(outcome) => outcome,
@@ -282,7 +282,7 @@ impl App {
             targets = Targets::These(vec![target]);
         }
         let wait = if kind == Kind::Call { Wait::All } else { Wait::None };
-        let options = CallOptions { wait, timeout: secs(30), ..CallOptions::default() };
+        let options = CallOptions::default().with_wait(wait).with_timeout(secs(30));
         let responses = match channel.call_many(targets, WORK, &payload, options).await {
             Ok(responses) => responses,
             Err(error) => return self.check_call_error(&error),

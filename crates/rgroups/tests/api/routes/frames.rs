@@ -77,7 +77,7 @@ fn topic_messages_and_calls_carry_headers() {
         let tenant =
             |caller: Caller, ()| async move { Ok(caller.headers.get("tenant").map(str::to_owned)) };
         let [a, b] = pair(&net, |builder| builder.serve(TENANT, tenant)).await;
-        let options = CallOptions { headers: headers(), ..Default::default() };
+        let options = CallOptions::default().with_headers(headers());
         assert_eq!(a.call_with(b.address(), TENANT, &(), options).await, Ok(Some("blue".into())));
         assert_eq!(a.call(b.address(), TENANT, &()).await, Ok(None));
 

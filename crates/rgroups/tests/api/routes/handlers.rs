@@ -36,11 +36,11 @@ impl Progress {
 }
 
 fn within(timeout: Duration) -> CallOptions {
-    CallOptions { timeout, ..Default::default() }
+    CallOptions::default().with_timeout(timeout)
 }
 
 fn one_way(timeout: Duration) -> CallOptions {
-    CallOptions { wait: Wait::None, ..within(timeout) }
+    within(timeout).with_wait(Wait::None)
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn unreliable_calls_that_wait_for_their_turn_stay_within_the_inbound_limit() {
             progress.serve(builder.serve_in_order().inbound_limit(LIMIT), SLEEP)
         };
         let [a, b] = pair(&net, serve).await;
-        let options = CallOptions { flags: Flags::NO_RELIABILITY, ..one_way(secs(1)) };
+        let options = one_way(secs(1)).with_flags(Flags::NO_RELIABILITY);
         for _ in 0..500 {
             a.call_many(b.address(), SLEEP, &100, options.clone()).await.unwrap();
             sleep(ms(10)).await;

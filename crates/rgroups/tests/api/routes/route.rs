@@ -78,7 +78,7 @@ impl Route {
             Route::Rpc(name) => {
                 let targets = to.map_or(Targets::All, Targets::from);
                 let options =
-                    CallOptions { wait: Wait::None, timeout: LONG_TIMEOUT, ..Default::default() };
+                    CallOptions::default().with_wait(Wait::None).with_timeout(LONG_TIMEOUT);
                 match channel.call_many(targets, method(name), &payload, options).await {
                     Ok(_) => Ok(()),
                     Err(RpcError::Send(error)) => Err(error),

@@ -58,7 +58,7 @@ fn require_all_rejects_missing_unsent_and_departed_members() {
         assert_eq!(unsent.require_all(), Err(SendError::SlowMember { by }));
 
         b.kill();
-        let options = AckOptions { timeout: None, ..Default::default() };
+        let options = AckOptions::default().with_timeout(None);
         let topic = a.topic::<String>("u");
         let outcome = topic.publish_and_wait_with(&String::new(), options).await.unwrap();
         assert_eq!(outcome.clone().require_all(), unacknowledged);

@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 fn at_level(level: SyncLevel) -> AckOptions {
-    AckOptions { level, ..Default::default() }
+    AckOptions::default().with_level(level)
 }
 
 fn within(timeout: Duration) -> AckOptions {
-    AckOptions { timeout: Some(timeout), ..Default::default() }
+    AckOptions::default().with_timeout(timeout)
 }
 
 /// Requirements: S1-5, S1-6, S4-2, S4-8
@@ -157,7 +157,7 @@ fn send_to_one_member_or_a_subset_awaits_only_its_targets() {
         let [a, b, c, d] = group(&net, route).await;
         c.stall();
         b.behaviour().delay = secs(1);
-        let to = |members| AckOptions { to: Some(members), ..Default::default() };
+        let to = |members| AckOptions::default().with_receivers(members);
         a.send_and_wait_with(0, to(vec![b.address()])).await.assert_acknowledged_by(1);
         assert_eq!(b.consumed(), [0]);
         let both = to(vec![b.address(), d.address()]);

@@ -47,7 +47,7 @@ fn backup_restores_into_a_new_cluster() {
         let counter = a.counter("n");
         assert_eq!(counter.get().await, Ok(7));
         assert_eq!(failure(counter.increment().await), CoordinationErrorKind::StateLost);
-        assert_eq!(failure(counter.compare_and_set(7, 8).await), CoordinationErrorKind::StateLost);
+        assert_eq!(failure(counter.compare_and_swap(7, 8).await), CoordinationErrorKind::StateLost);
         counter.set(100).await.unwrap();
         assert_eq!(counter.increment().await, Ok(101));
     });

@@ -1,11 +1,12 @@
 //! Errors of replicated maps.
 
+use crate::Diagnose;
 use crate::services::rpc::RpcError;
-use crate::types::error::Diagnose;
+use crate::types::diagnose::readable_debug;
 use crate::{Address, ConnectError};
 
 /// An error from opening, reading or changing a map.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum MapError {
     /// The stack has no SEQUENCER, so replicas could diverge.
@@ -18,18 +19,18 @@ pub enum MapError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The fetched state is not a map of supported values.
-    #[error("failed to load the fetched map state: {why}")]
+    #[error("failed to load the fetched map state: {reason}")]
     State {
         /// The reason why the state is invalid.
-        why: String,
+        reason: String,
     },
     /// The key or value cannot be stored. The operation had no effect.
-    #[error("map operation {operation} failed: {why}")]
+    #[error("map operation {operation} failed: {reason}")]
     Unusable {
         /// The name of the operation.
         operation: &'static str,
         /// The reason for the rejection.
-        why: String,
+        reason: String,
     },
     /// The RPC that carries the change failed before this member applied the change. The inner
     /// error determines whether it may still be applied: after [`RpcError::Timeout`] with `sent`
@@ -53,8 +54,10 @@ pub enum MapError {
 }
 
 fn listed(missing: &[(Address, RpcError)]) -> String {
-    missing.iter().map(|(_, why)| why.to_string()).collect::<Vec<_>>().join("; ")
+    missing.iter().map(|(_, reason)| reason.to_string()).collect::<Vec<_>>().join("; ")
 }
+
+readable_debug!(MapError);
 
 impl Diagnose for MapError {
     fn code(&self) -> &'static str {

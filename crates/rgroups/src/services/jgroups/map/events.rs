@@ -43,7 +43,7 @@ pub enum MapEvent {
         /// The affected members.
         members: Vec<Address>,
         /// A human-readable reason.
-        why: String,
+        reason: String,
     },
     /// The reader lagged, and this many events were dropped. The replica still contains every
     /// change.

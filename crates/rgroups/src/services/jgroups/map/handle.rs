@@ -133,8 +133,8 @@ impl MapBuilder {
             .await?;
         let state = state.read_to_end().await.map_err(crate::ConnectError::from)?;
         let Some(replica) = started else { return Err(crate::ConnectError::Closed.into()) };
-        if let Some(why) = replica.unusable() {
-            return Err(MapError::State { why });
+        if let Some(reason) = replica.unusable() {
+            return Err(MapError::State { reason });
         }
         if state.is_none() {
             replica.drive(channel.shared(), |replicator| {
@@ -280,9 +280,9 @@ impl ReplicatedMap {
     /// on all members.
     async fn change(&self, change: Change) -> Result<ObjectValue, MapError> {
         let operation = change.name();
-        let unusable = |why: rgroups_core::services::map::Unusable| MapError::Unusable {
+        let unusable = |reason: rgroups_core::services::map::Unusable| MapError::Unusable {
             operation,
-            why: why.to_string(),
+            reason: reason.to_string(),
         };
         let channel = &self.channel;
         let call =
@@ -298,8 +298,8 @@ impl ReplicatedMap {
         for (member, response) in Responses::new(responses, operation, Ok) {
             if member == channel.address() {
                 result = Some(response?);
-            } else if let Err(why) = response {
-                missing.push((member, why));
+            } else if let Err(reason) = response {
+                missing.push((member, reason));
             }
         }
         let Some(Reply::Value(result)) = result else { return Err(MapError::Uncertain) };
@@ -314,7 +314,7 @@ fn storable(value: impl Into<ObjectValue>) -> Result<Value, MapError> {
     match value.into() {
         ObjectValue::JGroups(_) => Err(MapError::Unusable {
             operation: "change",
-            why: "internal JGroups objects cannot be stored in a map".to_owned(),
+            reason: "internal JGroups objects cannot be stored in a map".to_owned(),
         }),
         value => Ok(value.into_value()),
     }

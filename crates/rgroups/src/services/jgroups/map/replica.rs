@@ -116,11 +116,11 @@ impl MapReplica {
         let mut content = self.lock();
         input(&mut content.replicator);
         while let Some(action) = content.replicator.poll() {
-            if let ReplicatorAction::Diverged(_, why) = &action
-                && content.logged.as_ref() != Some(why)
+            if let ReplicatorAction::Diverged(_, reason) = &action
+                && content.logged.as_ref() != Some(reason)
             {
-                log!(warn, shared, code = "RG1006"; "{why}");
-                content.logged = Some(why.clone());
+                log!(warn, shared, code = "RG1006"; "{reason}");
+                content.logged = Some(reason.clone());
             }
             self.perform(shared, action);
         }
@@ -146,8 +146,8 @@ impl MapReplica {
                 let lost = lost.into_iter().map(lost_entry).collect();
                 self.publish(MapEvent::Merged { survivors: addresses(survivors), lost });
             }
-            ReplicatorAction::Diverged(members, why) => {
-                self.publish(MapEvent::Diverged { members: addresses(members), why });
+            ReplicatorAction::Diverged(members, reason) => {
+                self.publish(MapEvent::Diverged { members: addresses(members), reason });
             }
         }
     }
@@ -156,14 +156,14 @@ impl MapReplica {
     /// the state.
     fn fetch(&self, shared: &Arc<Shared>, from: Address) {
         let reader = StateReader::request(shared, Some(from), self.timeout);
-        let why = match (reader.and_then(|r| block_on(r.read_to_end())), self.unusable()) {
+        let reason = match (reader.and_then(|r| block_on(r.read_to_end())), self.unusable()) {
             (Ok(Some(_)), None) => return,
-            (Ok(Some(_)), Some(why)) => why,
+            (Ok(Some(_)), Some(reason)) => reason,
             (Ok(None), _) => "the member has no state to provide".to_owned(),
-            (Err(why), _) => why.to_string(),
+            (Err(reason), _) => reason.to_string(),
         };
         self.drive(shared, |replicator| {
-            replicator.fetch_failed(format!("{}: {why}", shared.label(from)))
+            replicator.fetch_failed(format!("{}: {reason}", shared.label(from)))
         });
     }
 }
@@ -202,7 +202,7 @@ impl Service for MapReplica {
         match self.read(Replica::snapshot) {
             // If the worker is gone, dropping the responder refuses the request.
             Ok(state) => drop(self.jobs.send(Job::Provide(responder, state))),
-            Err(why) => responder.refuse(why.to_string()),
+            Err(reason) => responder.refuse(reason.to_string()),
         }
         None
     }
@@ -216,7 +216,7 @@ impl Service for MapReplica {
     fn install_state(&self, shared: &Shared, state: &Bytes) {
         let mut installed = Ok(());
         self.drive(shared, |replicator| installed = replicator.take(state));
-        self.lock().unusable = installed.err().map(|why| why.to_string());
+        self.lock().unusable = installed.err().map(|reason| reason.to_string());
     }
 }
 
