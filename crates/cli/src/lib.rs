@@ -11,9 +11,6 @@
 // Without `standard`, the options of the missing commands and their helpers are unused.
 #![cfg_attr(not(feature = "standard"), allow(dead_code, unused_imports))]
 
-#[cfg(not(unix))]
-compile_error!("the rgroups command requires a Unix system; see \"Platforms\" in the README");
-
 pub mod args;
 mod chat;
 mod config;
@@ -45,6 +42,7 @@ pub mod signals;
 mod state;
 mod status;
 mod store;
+mod suspend;
 mod totals;
 mod up;
 mod values;
@@ -109,6 +107,9 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Counter(a) => block_on(counter::run(a, json)),
         Command::Lock(a) => block_on(lock::run(a, json)),
         Command::Leader(a) => block_on(leader::run(a, json)),
+        #[cfg(windows)]
+        Command::LockSupervisor(_) => Err(Failure::usage("Windows uses no supervisor process")),
+        #[cfg(unix)]
         Command::LockSupervisor(a) => {
             run_on(tokio::runtime::Builder::new_current_thread(), lock::supervisor::run(a))
         }
@@ -153,21 +154,22 @@ fn run_on(
 }
 
 /// Returns the default log filter. Commands that join a cluster also log when discovery found no
-/// other member.
+/// other member. Clients that join for one operation leave it to the members to warn that the
+/// cluster has no security.
 fn default_log(command: &Command) -> &'static str {
     match command {
         Command::Chat(_)
         | Command::Send(_)
         | Command::Recv(_)
-        | Command::Request(_)
         | Command::Serve(_)
         | Command::Node(_)
+        | Command::State(_) => "warn,rgroups::founded=info",
+        Command::Request(_)
         | Command::Evict(_)
         | Command::Store(_)
         | Command::Map(_)
         | Command::Counter(_)
-        | Command::Lock(_)
-        | Command::State(_) => "warn,rgroups::founded=info",
+        | Command::Lock(_) => "warn,rgroups::founded=info,rgroups::exposed=off",
         Command::Up(_)
         | Command::UpCtl(_)
         | Command::UpMember(_)

@@ -3,6 +3,7 @@
 
 mod args;
 mod bench;
+#[cfg(unix)]
 mod blackbox;
 mod simulate;
 
@@ -25,6 +26,7 @@ fn main() -> ExitCode {
         Command::BenchMember { global, args } => {
             execute(&global, DEFAULT_LOG, || block_on(bench_member(args)))
         }
+        #[cfg(unix)]
         Command::Blackbox(action) => blackbox::main(action),
     }
 }

@@ -162,10 +162,10 @@ pub(crate) use types::codes;
 pub use types::config_report::Location;
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::config_report::{Diagnostic, Severity};
+#[cfg(feature = "unstable")]
+pub use types::member_report::{Directions, PeerReport, StoreReport};
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
-pub(crate) use types::member_report::{
-    Directions, MemberReport, PeerReport, Removal, StoreReport, ViewChange,
-};
+pub(crate) use types::member_report::{MemberReport, Removal, ViewChange};
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::stats::{Credit, Inspection};
 #[cfg(feature = "unstable")]

@@ -51,10 +51,14 @@ pub fn edit<T>(
     change: impl FnOnce(&Keyring) -> Result<T, KeyError>,
 ) -> Result<T, KeyError> {
     let target = fs::canonicalize(path).map_err(io_error("read", path))?;
-    // The directory is locked because the file itself is replaced.
-    #[cfg(unix)]
-    let _lock = File::open(target.parent().unwrap_or(&target))
-        .and_then(|directory| directory.lock().map(|()| directory))
+    // The file itself is replaced, so the lock is on its directory. Windows can only lock files.
+    let guard = if cfg!(unix) {
+        File::open(target.parent().unwrap_or(&target))
+    } else {
+        File::options().read(true).append(true).create(true).open(target.with_extension("lock"))
+    };
+    let _lock = guard
+        .and_then(|guard| guard.lock().map(|()| guard))
         .map_err(io_error("lock the directory of", path))?;
     let keyring = read(path)?;
     let result = change(&keyring)?;
@@ -92,6 +96,7 @@ fn write_new(path: &Path, keyring: &Keyring) -> io::Result<File> {
 }
 
 /// Logs a warning if every user of the host can read the file.
+#[cfg_attr(not(unix), expect(unused_variables))]
 pub(crate) fn warn_if_public(path: &Path) {
     #[cfg(unix)]
     if fs::metadata(path).is_ok_and(|m| std::os::unix::fs::MetadataExt::mode(&m) & 0o004 != 0) {

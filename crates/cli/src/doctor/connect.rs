@@ -96,6 +96,7 @@ fn connect(to: SocketAddr, local_ip: IpAddr) -> std::io::Result<TcpStream> {
     if local_ip.is_ipv4() == to.is_ipv4() {
         socket.bind(&SocketAddr::new(local_ip, 0).into())?;
     }
+    rgroups::report_refusal_immediately(&socket, to.ip());
     socket.connect_timeout(&to.into(), CONNECT_TIMEOUT)?;
     Ok(socket.into())
 }

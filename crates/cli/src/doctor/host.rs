@@ -7,6 +7,10 @@ use rgroups::{BindChoice, BindOrigin, Config, Diagnose, NetInterface, interfaces
 use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
+/// The remedy for "No route to host" on macOS, which reports a missing permission that way.
+pub(super) const LOCAL_NETWORK_REMEDY: &str = "macOS 15 and later may deny access to the local network: \
+    allow your terminal or application in System Settings > Privacy & Security > Local Network";
+
 /// Selects the bind address the way a member does, and checks that it is usable.
 pub(crate) fn bind(
     config: &Config,

@@ -34,13 +34,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the command.
 pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
-    let config = crate::join::config(a.transport, &a.hosts, &a.stack)?;
+    let config = a.connection.config()?;
     let settings = Settings::of(&config);
     let mut findings = Findings::new(json);
     match config.check() {
         Ok(()) => {
             let n = settings.protocols().len();
-            let file = a.stack.config.as_deref().map(|f| format!("{}: ", escaped(f)));
+            let file = a.connection.stack.config.as_deref().map(|f| format!("{}: ", escaped(f)));
             let text =
                 format!("{}the stack has {n} protocols in a valid order", file.unwrap_or_default());
             findings.add(Finding::new(Kind::Ok, "config", text));
@@ -190,7 +190,7 @@ fn no_view(cluster: Option<&str>, responded: bool, multicasts: bool) -> Finding 
             } else {
                 "discovery lines"
             };
-            Finding::new(Kind::Warn, "discovery", text).remedy(format!(
+            Finding::new(Kind::Fail, "discovery", text).remedy(format!(
                 "a member would stay alone; if one is running, run doctor on its host too and compare \
                  the bind and {lines}"
             ))
@@ -295,7 +295,10 @@ fn report_outcomes(
             "TCP connect timed out or the host is unreachable: {}",
             first_few(unreachable.iter())
         );
-        let remedy = "a firewall drops the packets, the host does not exist, or it has no route to the bind address";
+        let mut remedy = "a firewall drops the packets, the host does not exist, or it has no route to the bind address".to_owned();
+        if cfg!(target_os = "macos") {
+            remedy = format!("{remedy}; {}", host::LOCAL_NETWORK_REMEDY);
+        }
         findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
     }
     all

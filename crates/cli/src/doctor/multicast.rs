@@ -2,6 +2,7 @@
 
 use super::discovery::{ObservedTraffic, Requester};
 use super::finding::{Finding, Kind};
+use super::host::LOCAL_NETWORK_REMEDY;
 use super::settings::Settings;
 use bytes::Bytes;
 use rgroups::BindChoice;
@@ -73,11 +74,19 @@ pub(crate) fn check_loopback(
     );
     match (seen, send_error) {
         (PROBES, _) => Finding::new(Kind::Ok, "multicast", text),
-        (_, Some(e)) => fail(format!("{text}: {e}")),
+        (_, Some(e)) => send_failed(&text, &e, std::env::consts::OS),
         (0, None) => fail(text),
         (_, None) => Finding::new(Kind::Warn, "multicast", text)
             .remedy("packets are lost within this host: enlarge the buffers or reduce the load"),
     }
+}
+
+fn send_failed(text: &str, error: &io::Error, os: &str) -> Finding {
+    let text = format!("{text}: {error}");
+    if os == "macos" && error.kind() == io::ErrorKind::HostUnreachable {
+        return Finding::new(Kind::Fail, "multicast", text).remedy(LOCAL_NETWORK_REMEDY);
+    }
+    fail(text)
 }
 
 fn fail(text: String) -> Finding {
@@ -174,5 +183,21 @@ impl SocketPair {
         }
         sender.bind(&SocketAddr::new(choice.ip, 0).into())?;
         Ok(SocketPair { sender: sender.into(), receiver: receiver.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_route_to_host_names_the_macos_permission() {
+        let names_permission = |kind: io::ErrorKind, os| {
+            format!("{:?}", send_failed("sent 0 probes", &kind.into(), os))
+                .contains("Local Network")
+        };
+        assert!(names_permission(io::ErrorKind::HostUnreachable, "macos"));
+        assert!(!names_permission(io::ErrorKind::HostUnreachable, "linux"));
+        assert!(!names_permission(io::ErrorKind::NetworkDown, "macos"));
     }
 }

@@ -88,8 +88,7 @@ impl Prober {
         at: SocketAddr,
     ) -> io::Result<Self> {
         let socket = UdpSocket::bind((local, 0))?;
-        #[cfg(target_os = "linux")]
-        forbid_fragmentation(&socket, local)?;
+        rgroups::set_dont_fragment(&socket2::SockRef::from(&socket), local, true)?;
         let requester =
             Requester::new(socket.local_addr()?, cluster, ProtId::TP, Context { version });
         Ok(Self { socket, requester, member, at, timeout: INITIAL_TIMEOUT })
@@ -166,16 +165,6 @@ impl Prober {
         let body = FrameBody::Single(message.with_header(ProtId::TP, header));
         Frame { version: self.requester.wire.version, multicast: false, body }.to_bytes()
     }
-}
-
-/// Sets the don't-fragment flag, and makes the socket ignore the kernel's path MTU estimate.
-#[cfg(target_os = "linux")]
-fn forbid_fragmentation(socket: &UdpSocket, local: IpAddr) -> io::Result<()> {
-    use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
-    Ok(match local {
-        IpAddr::V4(_) => sockopt::set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::PROBE),
-        IpAddr::V6(_) => sockopt::set_ipv6_mtu_discover(socket, Ipv6PathMtuDiscovery::PROBE),
-    }?)
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 //! [supervisor](super::supervisor), which outlives `lock run` if that is killed.
 
 use super::descendants::{self, Process, Scope};
-use super::supervisor::{CANNOT_RUN, FORWARDED, KILL_REQUEST, POLL_INTERVAL};
+use super::supervisor::{self, FORWARDED, KILL_REQUEST};
+use super::{CANNOT_RUN, POLL_INTERVAL};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
-use crate::signals;
+use crate::signals::{self, Signals};
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use rustix::termios::tcgetpgrp;
 use std::io::{stderr, stdin, stdout};
@@ -92,6 +93,12 @@ impl Drop for Child {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Listens for the signals that end the command. Any other fatal signal has the effect of SIGKILL:
+/// the supervisor kills the command.
+pub(super) fn listen() -> Result<Signals, Failure> {
+    supervisor::listen(&[Signal::ALARM, Signal::PIPE, Signal::VTALARM, Signal::XCPU, Signal::XFSZ])
 }
 
 /// Returns whether `signal` is presumably Ctrl-C or Ctrl-\ on a terminal. The command has then

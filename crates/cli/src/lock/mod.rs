@@ -1,8 +1,11 @@
 //! `lock`: distributed locks for shell scripts.
 
+#[cfg_attr(windows, path = "job_object.rs")]
 mod child;
+#[cfg(unix)]
 mod descendants;
 mod run;
+#[cfg(unix)]
 pub(crate) mod supervisor;
 
 use crate::args::{LockAction, LockArgs, LockStatusArgs};
@@ -10,6 +13,15 @@ use crate::failure::Failure;
 use crate::{host_cluster, output};
 use rgroups::{Channel, LockHolder, LockStatus};
 use serde_json::json;
+use std::io;
+use std::time::Duration;
+
+/// Exit codes by shell convention.
+const CANNOT_RUN: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// The interval between checks for the exit of processes that cannot be awaited.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the command.
 pub(crate) async fn run(a: &LockArgs, json: bool) -> Result<u8, Failure> {
@@ -19,9 +31,21 @@ pub(crate) async fn run(a: &LockArgs, json: bool) -> Result<u8, Failure> {
     }
 }
 
+/// Splits a command into its program and its arguments.
+fn split_command(command: &[String]) -> Result<(&String, &[String]), Failure> {
+    command
+        .split_first()
+        .ok_or_else(|| Failure::usage("cannot run under the lock: no command given"))
+}
+
+fn cannot_run(program: &str, error: &io::Error) -> Failure {
+    let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
+    Failure::run(format!("cannot run {}: {error}", output::escaped(program))).with_exit_code(code)
+}
+
 async fn status(a: &LockStatusArgs, json: bool) -> Result<u8, Failure> {
     host_cluster::run(&a.shared, async |ch| {
-        let status = ch.lock(&a.lock).status(a.within).await?;
+        let status = ch.lock(&a.lock).status(a.timeout).await?;
         output::await_names(ch, &ch.view()).await;
         print_status(ch, &a.lock, &status, json);
         Ok(0)

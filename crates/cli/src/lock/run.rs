@@ -2,14 +2,13 @@
 //!
 //! The command is ended before the lock's lease runs out.
 
-use super::child::{Child, is_from_keyboard};
-use super::{describe, supervisor};
+use super::child::{Child, is_from_keyboard, listen};
+use super::describe;
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
-use crate::signals::{Signals, leave};
+use crate::signals::{Signal, Signals, leave};
 use crate::{host_cluster, output};
 use rgroups::{Availability, Channel, CoordinationError, CoordinationErrorKind as Kind, LockGuard};
-use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,9 +30,7 @@ const TERMINATE_AT: f64 = 0.4;
 const KILL_AT: f64 = 0.1;
 
 pub(super) async fn run(a: &LockRunArgs, json: bool) -> Result<u8, Failure> {
-    // Any other fatal signal has the effect of SIGKILL: the supervisor kills the command.
-    let others = [Signal::ALARM, Signal::PIPE, Signal::VTALARM, Signal::XCPU, Signal::XFSZ];
-    let mut signals = supervisor::listen(&others)?;
+    let mut signals = listen()?;
     let not_connected =
         |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
     let ch = tokio::select! {
@@ -67,7 +64,7 @@ fn subject(a: &LockRunArgs) -> String {
 
 /// Acquires the lock. If it is held by another member, the error names the holder.
 async fn acquire(a: &LockRunArgs, ch: &Channel) -> Result<LockGuard, Failure> {
-    let wait = if a.no_wait { Some(Duration::ZERO) } else { a.wait };
+    let wait = if a.no_wait { Some(Duration::ZERO) } else { a.timeout };
     // `None` stands for a lock that was not granted in time.
     let acquiring = async {
         let (lock, election) = (ch.lock(&a.lock), ch.election(&a.lock));

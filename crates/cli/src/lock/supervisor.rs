@@ -5,18 +5,17 @@
 //! the [`FORWARDED`] signals. It also kills the command when `lock run` itself disappears.
 
 use super::descendants::{self, Scope};
+use super::{CANNOT_RUN, POLL_INTERVAL, cannot_run, split_command};
 use crate::args::LockSupervisorArgs;
 use crate::failure::Failure;
-use crate::output;
 use crate::signals::{self, Signals};
 use rustix::process::{
     Pid, Signal, WaitOptions, getppid, kill_process, kill_process_group, setpgid,
     test_kill_process_group,
 };
-use std::io::{ErrorKind, IsTerminal};
+use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The signals that are passed on to the command.
@@ -24,13 +23,6 @@ pub(super) const FORWARDED: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signal that makes the supervisor kill the command.
 pub(super) const KILL_REQUEST: Signal = Signal::ALARM;
-
-/// Exit codes by shell convention.
-pub(super) const CANNOT_RUN: u8 = 126;
-const NOT_FOUND: u8 = 127;
-
-/// The interval at which the supervisor checks for the exit of its parent and of descendants.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Listens for the [`FORWARDED`] signals and `others`. SIGHUP stays ignored under `nohup`.
 pub(super) fn listen(others: &[Signal]) -> Result<Signals, Failure> {
@@ -64,9 +56,7 @@ fn die_with_parent(command: &mut Command) {
 
 impl Job {
     fn start(command: &[String]) -> Result<Self, Failure> {
-        let (program, args) = command
-            .split_first()
-            .ok_or_else(|| Failure::usage("cannot run under the lock: no command given"))?;
+        let (program, args) = split_command(command)?;
         let has_group = !(std::io::stdin().is_terminal()
             || std::io::stdout().is_terminal()
             || std::io::stderr().is_terminal());
@@ -76,11 +66,7 @@ impl Job {
         }
         #[cfg(target_os = "linux")]
         die_with_parent(&mut start);
-        let child = start.args(args).spawn().map_err(|e| {
-            let code = if e.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
-            Failure::run(format!("cannot run {}: {e}", output::escaped(program)))
-                .with_exit_code(code)
-        })?;
+        let child = start.args(args).spawn().map_err(|e| cannot_run(program, &e))?;
         Ok(Self { command: Pid::from_child(&child), has_group, code: None })
     }
 

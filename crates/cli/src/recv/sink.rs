@@ -1,7 +1,10 @@
 //! Output that never blocks the task that waits for signals.
 
 use std::io;
+#[cfg(unix)]
 use std::os::fd::AsFd;
+#[cfg(windows)]
+use std::os::windows::io::AsHandle;
 use std::path::Path;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
@@ -22,8 +25,14 @@ impl Sink {
 
     /// Creates a sink that writes to a duplicate of the file descriptor of `stream`. A blocked
     /// write then does not hold the standard library's process-wide lock on stdout or stderr.
+    #[cfg(unix)]
     pub(super) fn duplicate(name: &str, stream: impl AsFd) -> io::Result<Self> {
         Self::new(name.to_owned(), stream.as_fd().try_clone_to_owned().map(Into::into))
+    }
+
+    #[cfg(windows)]
+    pub(super) fn duplicate(name: &str, stream: impl AsHandle) -> io::Result<Self> {
+        Self::new(name.to_owned(), stream.as_handle().try_clone_to_owned().map(Into::into))
     }
 
     fn new(name: String, file: io::Result<std::fs::File>) -> io::Result<Self> {

@@ -8,6 +8,7 @@ use rgroups::{Availability, Channel, StoreCopy};
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
+#[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -160,7 +161,10 @@ impl PartialFile {
         let suffix = getrandom::u32().map_err(|e| io::Error::other(e.to_string()))?;
         let mut path = target.as_os_str().to_owned();
         path.push(format!(".{suffix:08x}.part"));
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let mut options = OpenOptions::new();
+        #[cfg(unix)]
+        options.mode(0o600);
+        let file = options.write(true).create_new(true).open(&path)?;
         Ok(Self { file, path: path.into(), target: target.to_owned() })
     }
 
@@ -169,7 +173,8 @@ impl PartialFile {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.target)?;
         let parent = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+        // Windows cannot open a directory as a file.
+        if cfg!(unix) { File::open(parent.unwrap_or(Path::new(".")))?.sync_all() } else { Ok(()) }
     }
 }
 

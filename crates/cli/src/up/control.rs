@@ -1,15 +1,15 @@
 //! The control socket between `up` and `up-ctl`. Each connection carries one JSON line in each
 //! direction.
 
+use super::socket;
 use crate::args::{UpAction, UpCtlArgs};
 use crate::failure::Failure;
 use crate::output;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
 /// Timeout for a request. It is long because `partition` and `heal` wait for the new views.
@@ -96,10 +96,10 @@ pub(crate) fn socket_path(name: &str) -> Result<PathBuf, Failure> {
             "invalid --control {name:?}: use letters, digits, - and _"
         )));
     }
-    let dir = std::env::var_os("XDG_RUNTIME_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-    let user = std::env::var("USER").unwrap_or_else(|_| "user".into());
+    let user = std::env::var(if cfg!(windows) { "USERNAME" } else { "USER" })
+        .unwrap_or_else(|_| "user".into());
     let user: String = user.chars().filter(char::is_ascii_alphanumeric).collect();
-    Ok(dir.join(format!("rgroups-up-{user}-{name}.sock")))
+    Ok(socket::directory().join(format!("rgroups-up-{user}-{name}.sock")))
 }
 
 /// Runs the `up-ctl` command.
@@ -122,15 +122,15 @@ pub(crate) async fn send(a: &UpCtlArgs, json: bool) -> Result<u8, Failure> {
     Ok(0)
 }
 
-async fn exchange(path: &PathBuf, request: &Request) -> Result<Reply, Failure> {
-    let stream = UnixStream::connect(path).await.map_err(|e| {
+async fn exchange(path: &Path, request: &Request) -> Result<Reply, Failure> {
+    let stream = socket::connect(path).await.map_err(|e| {
         Failure::run(format!(
             "cannot connect to `rgroups up` at control socket {}: {e}",
             path.display()
         ))
         .hint("start a cluster in another terminal: rgroups up --nodes 3")
     })?;
-    let (read, mut write) = stream.into_split();
+    let (read, mut write) = tokio::io::split(stream);
     let io_failure = |e: std::io::Error| {
         Failure::run(format!("connection to the `rgroups up` process failed: {e}"))
     };

@@ -6,7 +6,6 @@ use crate::args::{StackArgs, Transport};
 use crate::failure::Failure;
 use crate::join;
 use rgroups::Endpoint;
-use rustix::process::{Pid, Signal, kill_process};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -146,12 +145,7 @@ impl MemberHandle {
         let Kind::Process(child) = &self.kind else {
             return Err(Failure::run("cannot pause an in-process member"));
         };
-        // There is no PID once the process has exited and been reaped.
-        let pid = child.id().and_then(|id| Pid::from_raw(id as i32));
-        let pid =
-            pid.ok_or_else(|| Failure::run("cannot pause or resume the member: it has exited"))?;
-        let signal = if paused { Signal::STOP } else { Signal::CONT };
-        kill_process(pid, signal)
+        crate::suspend::set_suspended(child, paused)
             .map_err(|e| Failure::run(format!("cannot pause or resume the member: {e}")))
     }
 

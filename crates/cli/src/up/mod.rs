@@ -9,6 +9,8 @@ pub(crate) mod control;
 pub(crate) mod host;
 pub(crate) mod member;
 pub(crate) mod parent;
+#[cfg_attr(windows, path = "named_pipe.rs")]
+mod socket;
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -26,7 +28,7 @@ pub(crate) enum Instruction {
         /// The transport addresses of the members in other partitions.
         peers: Vec<SocketAddr>,
     },
-    /// Read events slowly.
+    /// Read events and the topic `bulk` slowly.
     Slow {
         /// The duration of the fault.
         time: Duration,

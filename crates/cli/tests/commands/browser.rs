@@ -23,6 +23,7 @@ impl Browser {
             _driver: Proc::start_command(command),
         };
         await_response(&format!("{}/status", browser.session), 200, "ready");
+        #[cfg_attr(windows, expect(unused_mut))]
         let mut args = vec![
             "--headless",
             "--disable-gpu",
@@ -36,6 +37,7 @@ impl Browser {
             "--window-size=1400,1200",
         ];
         // Chromium's sandbox does not work for root.
+        #[cfg(unix)]
         args.extend(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
         let options =
             json!({"goog:chromeOptions": {"args": args}, "goog:loggingPrefs": {"browser": "ALL"}});

@@ -269,7 +269,7 @@ fn any_bytes_pass_unchanged() {
     let mut b = recv(&net, "B", 1, &[]);
     let _c = recv(&net, "C", 2, &["--raw", "--out", output.path()]);
     let mut a = Command::new(env!("CARGO_BIN_EXE_rgroups"));
-    a.args(["send", "demo", "--members", "3", "--confirm", "30s"]).args(net.options());
+    a.args(["send", "demo", "--members", "3", "--timeout", "30s"]).args(net.options());
     let a = a.stdin(File::open(&input.0).unwrap()).output().unwrap();
     assert!(a.status.success(), "{a:?}");
     assert_eq!(output.read(), INPUT);
@@ -302,6 +302,7 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
     let net = Net::udp();
     let mut b = recv(&net, "B", 1, &[]);

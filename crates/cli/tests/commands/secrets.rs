@@ -49,7 +49,8 @@ fn configuration_errors_show_no_password() {
         assert!(text.contains(expected) && !text.contains("S3CRET"), "{text}");
     }
     let pem = "-----BEGIN PRIVATE KEY-----\nS3CRET\n-----END PRIVATE KEY-----";
-    for setting in [&format!("-DTCP.tls.keystore_path={pem}"), "-DTCP.tls.keystore_password:S3CRET"] {
+    for setting in [&format!("-DTCP.tls.keystore_path={pem}"), "-DTCP.tls.keystore_password:S3CRET"]
+    {
         for command in ["show", "explain"] {
             let text = format!("{:?}", run(&["config", command, "-c", "tcp", setting]));
             assert!(text.contains("keystore_pa") && !text.contains("S3CRET"), "{text}");

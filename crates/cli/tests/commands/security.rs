@@ -1,6 +1,7 @@
 //! `keygen`, `key` and `--key-file`, and how `doctor` and `probe` treat a cluster key.
 
 use crate::common::{Net, Proc, TIMEOUT, run};
+#[cfg(unix)]
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
@@ -41,6 +42,7 @@ fn key_file_is_private_and_is_never_overwritten_or_shown() {
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
     key(&["add", &file]);
+    #[cfg(unix)]
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     std::fs::write(&file, format!("{content}{}\n", &secret[..40])).unwrap();
     let output = run(&["chat", "demo", "--key-file", &file]);

@@ -4,6 +4,7 @@ use crate::common::{CommandOutput, Net, Proc, TIMEOUT, eventually, run};
 use crate::nodes::{LEASE, await_voters, error, node, three_nodes};
 use serde_json::Value;
 use std::fs;
+#[cfg(unix)]
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
@@ -160,6 +161,7 @@ fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
     let old_token = token(&old);
     let backup = store(&old, "backup", &[&file]).object("backup");
     assert_eq!(backup["member"], "N");
+    #[cfg(unix)]
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     // A failed backup keeps the previous file, and leaves no temporary one.
     assert_eq!(store(&old, "backup", &[&file, "--retired=N"]).code, Some(1));
@@ -197,7 +199,7 @@ fn recover_continues_from_the_surviving_copy() {
     third.kill();
     first.find(TIMEOUT, |v| v["availability"] == "no_quorum");
     assert_eq!(store(&net, "status", &[]).code, Some(6));
-    let refused = counter(&net, &["add", "--within=500ms"]);
+    let refused = counter(&net, &["add", "--timeout=500ms"]);
     for missing in ["N2", "N3"] {
         assert_fails(&refused, 1, "RG0921", missing);
     }

@@ -146,9 +146,12 @@ fn repeat(rate: u32, end: Instant, mut attempt: impl FnMut(usize) -> bool) {
 }
 
 fn open_connections(end: Instant, transport: &str, tls: &TlsContext) {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a higher limit");
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a higher limit");
+    }
     let hello = |service| {
         let mut bytes = Vec::new();
         let mut session = tls.for_service(service).session(Side::Client).expect("a session");

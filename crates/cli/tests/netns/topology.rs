@@ -4,6 +4,7 @@
 //! the members A to E, as an `rgroups` process with JSON output.
 
 use serde_json::Value;
+#[cfg(target_os = "linux")]
 use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -202,6 +203,7 @@ impl Topology {
 
     /// Runs `work` on a new thread that belongs to a host, as do the threads that it starts.
     pub(crate) fn on_host<T: Send>(&self, host: usize, work: impl FnOnce() -> T + Send) -> T {
+        #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
         let namespace = std::fs::File::open(format!("/run/netns/{}", self.hosts[host - 1].0));
         let enter_and_work = || {
             #[cfg(target_os = "linux")]

@@ -15,7 +15,6 @@ pub(crate) use link::Link;
 pub(crate) use rgroups_cli::args::{StackArgs, Transport};
 pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
 
-use crate::blackbox;
 use clap::Parser;
 use rgroups_cli::args::{Global, duration};
 
@@ -47,7 +46,8 @@ pub(crate) enum Command {
     ///
     /// Example: cargo dev blackbox soak --minutes 20
     #[command(subcommand)]
-    Blackbox(blackbox::Action),
+    #[cfg(unix)]
+    Blackbox(crate::blackbox::Action),
     /// Run a worker process of `bench` (internal).
     #[command(hide = true)]
     BenchMember {
@@ -75,7 +75,9 @@ impl Command {
                 }
             }
             Command::BenchMember { global, args } => args.stack = global.stack.normalized(),
-            Command::Sim { .. } | Command::Blackbox(_) => {}
+            Command::Sim { .. } => {}
+            #[cfg(unix)]
+            Command::Blackbox(_) => {}
         }
         command
     }

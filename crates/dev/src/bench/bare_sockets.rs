@@ -12,10 +12,10 @@ use super::load::{
 use super::machine;
 use super::process::send_report;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fd::AsFd;
 use std::io;
 use std::io::BufRead;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 /// Size of the header of each message in a batch, in bytes.

@@ -9,6 +9,7 @@ use super::{clock, java, machine};
 use crate::args::{Host, MulticastOrder, StackArgs, Transport, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
+#[cfg(unix)]
 use rustix::process::{Signal, getpid, kill_process};
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -38,6 +39,9 @@ pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
         for line in std::io::stdin().lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
                 Ok(Instruction::ReadClock) => send_report(&Report::Clock { at: clock::now() }),
+                #[cfg(windows)]
+                Ok(Instruction::Crash) => std::process::abort(),
+                #[cfg(unix)]
                 Ok(Instruction::Crash) => {
                     if let Err(e) = kill_process(getpid(), Signal::KILL) {
                         send_report(&Report::Failed { reason: format!("cannot crash: {e}") });

@@ -1,5 +1,6 @@
 //! Tests the shop through a partition, on a simulated network in virtual time.
 
+#[cfg(unix)]
 mod rolling_restart;
 
 use std::sync::{Arc, Mutex};

@@ -263,17 +263,14 @@ impl MulticastSockets {
             (false, _) => group,
         };
         s.bind(&at.into())?;
+        crate::net::sockopt::receive_joined_groups_only(&s, group.ip());
         let mut joined = 0;
         for i in interfaces {
             joined += match (group.ip(), i.ip()) {
                 (IpAddr::V4(g), IpAddr::V4(ip)) => {
-                    #[cfg(target_os = "linux")]
-                    s.set_multicast_all_v4(false)?;
                     usize::from(s.join_multicast_v4(&g, &ip).is_ok())
                 }
                 (IpAddr::V6(g), IpAddr::V6(_)) => {
-                    #[cfg(target_os = "linux")]
-                    s.set_multicast_all_v6(false)?;
                     usize::from(s.join_multicast_v6(&g, i.index.unwrap_or(0)).is_ok())
                 }
                 (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => 0,
@@ -285,7 +282,9 @@ impl MulticastSockets {
         }
         let any: IpAddr = match group.ip() {
             // This socket accepts requests too.
-            _ if local_ip.is_loopback() && interfaces.iter().all(Interface::is_loopback) => local_ip,
+            _ if local_ip.is_loopback() && interfaces.iter().all(Interface::is_loopback) => {
+                local_ip
+            }
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };

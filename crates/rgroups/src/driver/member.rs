@@ -87,6 +87,7 @@ pub(super) struct TurnSummary {
     pub(super) had_input: bool,
     pub(super) took_requests: bool,
     /// The number of callers that were given a result, and of requests that were passed to services.
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix lends a member to a runtime"))]
     pub(super) woken_tasks: usize,
     /// The bytes sent and received, plus a fixed cost for each message.
     pub(super) volume: u64,

@@ -11,6 +11,7 @@ pub(crate) mod command_queue;
 pub(crate) mod delivery;
 mod event;
 mod history;
+#[cfg_attr(not(unix), expect(dead_code, reason = "only Unix lends a member to a runtime"))]
 mod lender;
 mod member;
 mod pending;

@@ -1,6 +1,6 @@
 //! Batched datagram I/O (`sendmmsg`, `recvmmsg`) and reads into uninitialized memory.
 //!
-//! Platforms without `sendmmsg` fall back to one system call per datagram.
+//! Systems other than Linux make one system call per datagram, as does `--cfg rgroups_portable`.
 //!
 //! On Linux, small datagrams with the same length and destination pass through the kernel as one
 //! buffer, using generic segmentation offload (GSO, `UDP_SEGMENT`) and generic receive offload
@@ -64,15 +64,17 @@ impl Slots {
 
 /// Reads from a connection into the spare capacity of `buffer`. `Ok(0)` means EOF.
 pub(crate) fn read_stream(stream: &TcpStream, buffer: &mut BytesMut) -> io::Result<usize> {
-    let n = SockRef::from(stream).recv(buffer.spare_capacity_mut())?;
+    // On Windows, mio rearms a socket only if it sees the `WouldBlock`.
+    let n = stream.try_io(|| SockRef::from(stream).recv(buffer.spare_capacity_mut()))?;
     // SAFETY: the kernel initialised the first `n` bytes of the spare capacity.
     unsafe { buffer.set_len(buffer.len() + n) };
     Ok(n)
 }
 
-#[cfg(target_os = "linux")]
-mod imp {
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
+mod linux {
     use super::*;
+    use crate::net::sockopt;
     use socket2::{SockAddr, SockAddrStorage};
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;
@@ -108,7 +110,8 @@ mod imp {
     /// Enables GRO and the reporting of receive buffer drops. Returns whether the kernel supports
     /// GSO; a kernel that does not would send a segmented buffer as one large datagram.
     pub(crate) fn offload(socket: &UdpSocket) -> bool {
-        let set = |level, name, value| set_option(socket, level, name, value);
+        let set =
+            |level, name, value| sockopt::set(&SockRef::from(socket), level, name, value).is_ok();
         set(libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
         set(libc::SOL_UDP, libc::UDP_GRO, 1);
         set(libc::SOL_UDP, libc::UDP_SEGMENT, 0)
@@ -129,48 +132,6 @@ mod imp {
     /// Returns whether a send failed because the device lacks GSO.
     pub(crate) fn is_gso_unsupported(error: &io::Error) -> bool {
         error.raw_os_error() == Some(libc::EIO)
-    }
-
-    /// Sets an integer socket option, and returns whether that succeeded.
-    fn set_option(
-        socket: &UdpSocket,
-        level: libc::c_int,
-        name: libc::c_int,
-        value: libc::c_int,
-    ) -> bool {
-        let length = size_of_val(&value) as libc::socklen_t;
-        // SAFETY: the kernel reads `length` bytes of `value`, which outlives the call.
-        unsafe {
-            libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length)
-                == 0
-        }
-    }
-
-    /// Sends one datagram that neither this host nor a router may fragment, regardless of the path
-    /// MTU that the kernel has learned.
-    pub(crate) fn send_unfragmented(
-        socket: &UdpSocket,
-        to: SocketAddr,
-        bytes: &[u8],
-    ) -> io::Result<usize> {
-        let (level, name, probe, default) = match to {
-            SocketAddr::V4(_) => (
-                libc::IPPROTO_IP,
-                libc::IP_MTU_DISCOVER,
-                libc::IP_PMTUDISC_PROBE,
-                libc::IP_PMTUDISC_WANT,
-            ),
-            SocketAddr::V6(_) => (
-                libc::IPPROTO_IPV6,
-                libc::IPV6_MTU_DISCOVER,
-                libc::IPV6_PMTUDISC_PROBE,
-                libc::IPV6_PMTUDISC_WANT,
-            ),
-        };
-        set_option(socket, level, name, probe);
-        let sent = socket.send_to(bytes, to);
-        set_option(socket, level, name, default);
-        sent
     }
 
     /// Sends datagrams from the front of `list`, with GSO for those of up to
@@ -304,8 +265,8 @@ mod imp {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-mod imp {
+#[cfg_attr(all(target_os = "linux", not(rgroups_portable)), allow(dead_code))]
+mod portable {
     use super::*;
 
     /// Returns false: this platform has no segmentation offload.
@@ -319,16 +280,6 @@ mod imp {
 
     pub(crate) fn is_gso_unsupported(_: &io::Error) -> bool {
         true
-    }
-
-    /// Sends one datagram. This platform may fragment it, so a probe then detects only paths that
-    /// drop the fragments.
-    pub(crate) fn send_unfragmented(
-        socket: &UdpSocket,
-        to: SocketAddr,
-        bytes: &[u8],
-    ) -> io::Result<usize> {
-        socket.send_to(bytes, to)
     }
 
     /// Sends datagrams from the front of `list`. Returns the number sent (at least one), or an
@@ -355,37 +306,37 @@ mod imp {
         slots: &mut Slots,
         mut sink: impl FnMut(SocketAddr, Bytes),
     ) -> io::Result<Received> {
-        slots.prepare(N);
-        let mut got = 0;
-        while got < N {
-            let b = &mut slots.buffers[got];
-            b.resize(SLOT, 0);
-            match socket.recv_from(b) {
-                Ok((n, from)) => {
-                    b.truncate(n);
-                    let bytes = slots.take(got);
-                    sink(from, bytes);
-                    got += 1;
+        for filled in 0..N {
+            slots.prepare(1);
+            let buffer = &mut slots.buffers[0];
+            match socket.try_io(|| SockRef::from(socket).recv_from(buffer.spare_capacity_mut())) {
+                Ok((length, from)) => {
+                    // SAFETY: the buffer was empty, and the kernel initialised `length` bytes of it.
+                    unsafe { buffer.set_len(length) };
+                    let bytes = slots.take(0);
+                    if let Some(from) = from.as_socket() {
+                        sink(from, bytes);
+                    }
                 }
-                Err(e) => {
-                    b.clear();
-                    return if got == 0 {
-                        Err(e)
-                    } else {
-                        Ok(Received { slots: got, overflowed: None })
-                    };
+                // Windows reports here that an earlier datagram was sent to a closed port.
+                Err(e) if e.kind() == io::ErrorKind::ConnectionReset => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock && filled > 0 => {
+                    return Ok(Received { slots: filled, overflowed: None });
                 }
+                // A short batch would tell the caller that the socket is drained.
+                Err(e) => return Err(e),
             }
         }
-        Ok(Received { slots: got, overflowed: None })
+        Ok(Received { slots: N, overflowed: None })
     }
 }
 
-pub(crate) use imp::{
-    gso_batch_len, is_gso_unsupported, offload, receive, send, send_unfragmented,
-};
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
+pub(crate) use linux::{gso_batch_len, is_gso_unsupported, offload, receive, send};
+#[cfg(any(not(target_os = "linux"), rgroups_portable))]
+pub(crate) use portable::{gso_batch_len, is_gso_unsupported, offload, receive, send};
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -411,6 +362,7 @@ mod tests {
     fn gso_preserves_datagrams_with_and_without_gro() {
         for receiver_uses_gro in [true, false] {
             let ((from, _), (to, at)) = (socket(), socket());
+            SockRef::from(&to).set_recv_buffer_size(200_000).expect("a buffer");
             let gso = offload(&from);
             let coalesced = receiver_uses_gro && offload(&to);
             let lengths = [1_400; 50].into_iter().chain([7, 7, 0, 2_000, 2_000]);
@@ -427,6 +379,26 @@ mod tests {
     }
 
     #[test]
+    fn error_within_a_batch_does_not_hide_datagrams() {
+        let ((from, peer), (to, at)) = (socket(), socket());
+        to.connect(peer).expect("connected");
+        send(&from, &vec![(at, Bytes::from("a")); 2], 0).expect("sent");
+        drop(from);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        let mut count = 0;
+        let result = portable::receive::<MAX_SLOTS>(&to, &mut Slots::new(), |_, _| {
+            count += 1;
+            // The port is closed, so the next system call on the socket fails.
+            let _ = to.send(b"reply");
+        });
+        if result.is_err() {
+            count += drain(&to).0.len();
+        }
+        assert_eq!(count, 2);
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(rgroups_portable)))]
     fn receive_buffer_drops_are_counted() {
         let ((from, _), (to, at)) = (socket(), socket());
         offload(&to);

@@ -1,4 +1,4 @@
-//! Socket I/O. All `unsafe` code of this module is in [`mmsg`] and [`watch`].
+//! Socket I/O. The system calls that need `unsafe` are in [`mmsg`], [`sockopt`], [`watch`] and [`bind`].
 //!
 //! A [`Net`] owns the network resources of one member: two datagram sockets or a port in an
 //! in-process hub, plus listeners and stream connections. It converts readiness into [`RawEvent`]s
@@ -11,6 +11,7 @@ pub(crate) mod hub;
 pub(crate) mod mmsg;
 pub(crate) mod mping;
 mod protection;
+pub(crate) mod sockopt;
 pub(crate) mod tcp;
 pub(crate) mod tcp_conn;
 #[cfg(test)]

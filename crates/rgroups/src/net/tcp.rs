@@ -8,7 +8,7 @@ use super::bind::LocalIp;
 use super::faults::Faults;
 use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
 use super::throttle::Throttle;
-use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection};
+use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection, sockopt};
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
@@ -307,12 +307,11 @@ impl Streams {
             Port::Layer(_) => interval,
         };
         let (socket, keepalive) = (SockRef::from(stream), TcpKeepalive::new().with_time(idle));
-        #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
+        #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd", windows))]
         let keepalive = keepalive.with_interval(interval).with_retries(3);
         // The connection works without these options.
         let _ = socket.set_tcp_keepalive(&keepalive);
-        #[cfg(target_os = "linux")]
-        let _ = socket.set_tcp_user_timeout(Some(timeout));
+        let _ = sockopt::set_user_timeout(&socket, timeout);
     }
 
     fn new_token(&mut self) -> usize {
@@ -831,12 +830,13 @@ fn open_connection(
     if let Some(local_ip) = from {
         s.bind(&local_ip.at(0).into())?;
     }
+    sockopt::report_refusal_immediately(&s, to.ip());
     match s.connect(&to.into()) {
         Ok(()) => {}
         Err(e) if e.kind() == ErrorKind::WouldBlock => {}
         Err(e) if e.kind() == ErrorKind::Interrupted => {}
         #[cfg(unix)]
-        Err(e) if e.raw_os_error() == Some(super::tcp_conn::EINPROGRESS) => {}
+        Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) => {}
         Err(e) => return Err(e),
     }
     Ok(TcpStream::from_std(s.into()))

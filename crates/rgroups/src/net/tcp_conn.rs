@@ -4,6 +4,8 @@ use super::copier::Copier;
 use super::mmsg;
 use super::throttle::Throttle;
 use bytes::{Buf, Bytes, BytesMut};
+#[cfg(unix)]
+use libc::{EINPROGRESS, ENOBUFS};
 use mio::net::TcpStream;
 use rgroups_core::node::Port;
 use rgroups_security::Rejected;
@@ -13,6 +15,10 @@ use std::io;
 use std::io::{ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr};
 use std::time::{Duration, Instant};
+#[cfg(windows)]
+use windows_sys::Win32::Networking::WinSock::{
+    WSAEINPROGRESS as EINPROGRESS, WSAENOBUFS as ENOBUFS,
+};
 
 /// Slices per system call.
 const SLICES: usize = 64;
@@ -340,7 +346,8 @@ impl Conn {
         let result = mmsg::read_stream(stream, chunk);
         if self.input != Input::Closed {
             // Only epoll and kqueue guarantee an event for input that follows a short read.
-            let is_drained = cfg!(unix) && result.as_ref().is_ok_and(|n| *n < space);
+            let is_drained =
+                cfg!(all(unix, not(rgroups_portable))) && result.as_ref().is_ok_and(|n| *n < space);
             self.input = if is_drained { Input::Drained } else { Input::Unknown };
         }
         match result {
@@ -412,17 +419,8 @@ fn advance(queue: &mut VecDeque<Bytes>, mut n: usize) {
     }
 }
 
-#[cfg(target_os = "linux")]
-const ENOBUFS: i32 = libc::ENOBUFS;
-#[cfg(not(target_os = "linux"))]
-const ENOBUFS: i32 = 55;
-#[cfg(target_os = "linux")]
-pub(crate) const EINPROGRESS: i32 = libc::EINPROGRESS;
-#[cfg(not(target_os = "linux"))]
-pub(crate) const EINPROGRESS: i32 = 36;
-
 /// Writes to a connection without raising SIGPIPE, which the application may not ignore.
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
 fn write_slices(stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     let socket = socket2::SockRef::from(stream);
     match slices {
@@ -431,7 +429,7 @@ fn write_slices(stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize>
     }
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), rgroups_portable))]
 fn write_slices(mut stream: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     io::Write::write_vectored(&mut stream, slices)
 }

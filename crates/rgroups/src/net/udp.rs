@@ -9,7 +9,7 @@ use super::bind::LocalIp;
 use super::faults::Faults;
 use super::mmsg::{MAX_SLOTS, Received, Slots};
 use super::watch::Watch;
-use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg};
+use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg, sockopt};
 use crate::log::log;
 use bytes::Bytes;
 use mio::net::UdpSocket;
@@ -176,7 +176,12 @@ impl Udp {
         counters: &mut NetCounters,
     ) {
         let to = self.local_ip.with_local_scope(to);
-        if mmsg::send_unfragmented(&self.unicast.socket, to, bytes).is_ok() {
+        let socket = &self.unicast.socket;
+        // Without the option, a probe still detects paths that drop fragments.
+        let _ = sockopt::set_dont_fragment(&SockRef::from(socket), to.ip(), true);
+        let sent = socket.send_to(bytes, to);
+        let _ = sockopt::set_dont_fragment(&SockRef::from(socket), to.ip(), false);
+        if sent.is_ok() {
             counters.datagrams_sent += 1;
             counters.bytes_sent += bytes.len() as u64;
         }
@@ -533,17 +538,10 @@ fn open_multicast(local_ip: LocalIp, group: SocketAddr, recv_buf: usize) -> io::
         SocketAddr::V4(_) | SocketAddr::V6(_) => with_interface_scope(local_ip, group),
     };
     s.bind(&at.into())?;
+    sockopt::receive_joined_groups_only(&s, group.ip());
     match (group.ip(), local_ip.ip) {
-        (IpAddr::V4(g), IpAddr::V4(ip)) => {
-            #[cfg(target_os = "linux")]
-            s.set_multicast_all_v4(false)?;
-            s.join_multicast_v4(&g, &ip)?;
-        }
-        (IpAddr::V6(g), IpAddr::V6(_)) => {
-            #[cfg(target_os = "linux")]
-            s.set_multicast_all_v6(false)?;
-            s.join_multicast_v6(&g, local_ip.interface())?;
-        }
+        (IpAddr::V4(g), IpAddr::V4(ip)) => s.join_multicast_v4(&g, &ip)?,
+        (IpAddr::V6(g), IpAddr::V6(_)) => s.join_multicast_v6(&g, local_ip.interface())?,
         // Already rejected by `check_route`.
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {}
     }

@@ -5,7 +5,7 @@
 
 pub(super) use imp::Watch;
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
 mod imp {
     use mio::net::UdpSocket;
     use std::os::fd::{AsRawFd, RawFd};
@@ -39,7 +39,7 @@ mod imp {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), rgroups_portable))]
 #[cfg_attr(not(unix), expect(dead_code))]
 mod imp {
     #[derive(Debug)]

@@ -146,7 +146,7 @@ fn auth_accepts_and_rejects_by_address_name_and_custom_token() {
 
     let config = common::config(Kind::Tcp);
     let port: u16 = config.plan().get("TCP", "bind_port").unwrap().parse().unwrap();
-    let list = format!("localhost/{port}, 127.0.0.2");
+    let list = format!("localhost/{port}, 192.0.2.1");
     let config = with(
         &config,
         "AUTH",
@@ -157,10 +157,13 @@ fn auth_accepts_and_rejects_by_address_name_and_custom_token() {
     );
     let _first = join(&config, "A");
     assert!(join_error(&config, "X").contains("authentication failed"));
-    assert_eq!(
-        join(&config.set("TCP", "bind_addr", "127.0.0.2").unwrap(), "B").ch.view().members().len(),
-        2
-    );
+
+    // An entry without a port admits every port of its host.
+    let by_host = [
+        ("auth_class", "org.jgroups.auth.FixedMembershipToken"),
+        ("auth_token.fixed_members_value", "192.0.2.1, 127.0.0.1"),
+    ];
+    let _group = cluster(&with(&common::config(Kind::Tcp), "AUTH", &by_host), 2);
 }
 
 /// Four members multicast while packets are lost, the group splits and merges, and the coordinator

@@ -5,6 +5,7 @@ mod pausing;
 
 use super::control::{self, Reply, Request, socket_path};
 use super::host::{ClusterSpec, MemberHandle};
+use super::socket::{self, Accepted, Listener};
 use super::{Instruction, Report, ResolvedView};
 use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
@@ -16,7 +17,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -94,7 +94,7 @@ struct Parent {
 /// Runs the command.
 pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (socket, listener) = listen(&a.control).await?;
+    let listener = listen(&a.control).await?;
     let (reports, mut report_rx) = mpsc::channel(1024);
     let config = join::local_config("up", a.transport, &a.stack)?;
     let transport = match config.transport() {
@@ -137,7 +137,6 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     drop(request_rx);
     drop(stop_tx);
     let _ = server.await;
-    let _ = std::fs::remove_file(&socket);
     let code = outcome?;
     stopped.map(|()| code)
 }
@@ -160,13 +159,13 @@ fn shortened_timers(config: &Config, define: &[String]) -> Vec<&'static str> {
     TIMERS.into_iter().filter(applies).collect()
 }
 
-/// Returns the `-D` settings for the members, which bind to loopback. The user's settings come last
-/// and take precedence.
+/// Returns the `-D` settings for the members. The user's settings come last and take precedence.
 fn settings(transport: Transport, timers: &[&str], define: &[String]) -> Vec<String> {
     let local = match transport {
-        Transport::Udp => Some("UDP.bind_addr=127.0.0.1"),
+        // The discovery addresses are on loopback, as are the default ones of other commands.
         Transport::Tcp => Some("TCP.bind_addr=127.0.0.1"),
-        Transport::Inproc => None,
+        // Other commands find the members only if both choose their address by the same rules.
+        Transport::Udp | Transport::Inproc => None,
     };
     let own = local.into_iter().chain(timers.iter().copied());
     own.map(str::to_owned).chain(define.iter().cloned()).collect()
@@ -181,23 +180,21 @@ fn tcp_hosts(a: &UpArgs, config: &Config) -> Vec<SocketAddr> {
     ports.map(|p| SocketAddr::from(([127, 0, 0, 1], p))).collect()
 }
 
-async fn listen(name: &str) -> Result<(std::path::PathBuf, UnixListener), Failure> {
+async fn listen(name: &str) -> Result<Listener, Failure> {
     let path = socket_path(name)?;
-    if UnixStream::connect(&path).await.is_ok() {
+    if socket::connect(&path).await.is_ok() {
         return Err(Failure::run(format!(
             "cannot start cluster: one is already up under the name {name:?} (--control)"
         ))
         .hint("stop it with `rgroups up-ctl stop`, or start this one with --control NAME"));
     }
-    let _ = std::fs::remove_file(&path);
-    let listener = UnixListener::bind(&path)
-        .map_err(|e| Failure::run(format!("cannot bind control socket {}: {e}", path.display())))?;
-    Ok((path, listener))
+    Listener::bind(&path)
+        .map_err(|e| Failure::run(format!("cannot bind control socket {}: {e}", path.display())))
 }
 
 /// Serves `up-ctl` until the sender of `stop` is dropped, then finishes the pending replies.
 async fn accept(
-    listener: UnixListener,
+    mut listener: Listener,
     request_tx: control::Sender,
     mut stop: oneshot::Receiver<()>,
 ) {
@@ -205,7 +202,7 @@ async fn accept(
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => _ = connections.spawn(serve_connection(stream, request_tx.clone())),
+                Ok(stream) => _ = connections.spawn(serve_connection(stream, request_tx.clone())),
                 Err(_) => break,
             },
             _ = connections.join_next(), if !connections.is_empty() => {}
@@ -215,8 +212,8 @@ async fn accept(
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, connections.join_all()).await;
 }
 
-async fn serve_connection(stream: UnixStream, request_tx: control::Sender) {
-    let (read, mut write) = stream.into_split();
+async fn serve_connection(stream: Accepted, request_tx: control::Sender) {
+    let (read, mut write) = tokio::io::split(stream);
     let mut line = String::new();
     if BufReader::new(read).take(1 << 16).read_line(&mut line).await.is_err() {
         return;

@@ -27,7 +27,9 @@ impl Parent {
         let Some(until) = Instant::now().checked_add(time) else {
             return error_reply(format!("cannot pause member {name}: {time:?} is too long"));
         };
-        match m.handle.set_paused(true) {
+        // Windows counts suspensions, so a paused member must not be suspended again.
+        let paused = if m.state == State::Member { m.handle.set_paused(true) } else { Ok(()) };
+        match paused {
             Ok(()) => {
                 m.state = State::Paused(until);
                 ok_reply(format!("{name} paused for {time:?}"))

@@ -36,14 +36,14 @@ impl NetInterface {
 /// Returns the MTU in bytes of the interface that has `ip`. All of 127.0.0.0/8 belongs to the
 /// loopback interface.
 ///
-/// Returns `None` if no interface has the address, and on systems other than Linux.
+/// Returns `None` if no interface has the address, or the system does not report it.
 pub(crate) fn interface_mtu(ip: IpAddr) -> Option<usize> {
     let has_ip = |i: &if_addrs::Interface| i.ip() == ip || (ip.is_loopback() && i.is_loopback());
     query_mtu(&if_addrs::get_if_addrs().ok()?.into_iter().find(has_ip)?)
 }
 
 /// Queries the MTU through a socket, because /sys may show another network namespace.
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 #[expect(unsafe_code, reason = "std and socket2 do not wrap SIOCGIFMTU")]
 fn query_mtu(interface: &if_addrs::Interface) -> Option<usize> {
     use socket2::{Domain, Socket, Type};
@@ -66,7 +66,18 @@ fn query_mtu(interface: &if_addrs::Interface) -> Option<usize> {
     usize::try_from(unsafe { request.ifr_ifru.ifru_mtu }).ok()
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(windows)]
+#[expect(unsafe_code, reason = "if-addrs does not report the MTU")]
+fn query_mtu(interface: &if_addrs::Interface) -> Option<usize> {
+    use windows_sys::Win32::NetworkManagement::IpHelper::{GetIfEntry2, MIB_IF_ROW2};
+
+    let mut row = MIB_IF_ROW2 { InterfaceIndex: interface.index?, ..Default::default() };
+    // SAFETY: the call accesses only `row`.
+    let status = unsafe { GetIfEntry2(&raw mut row) };
+    (status == 0 && row.Mtu > 0).then_some(row.Mtu as usize)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos", windows)))]
 fn query_mtu(_: &if_addrs::Interface) -> Option<usize> {
     None
 }

@@ -114,7 +114,6 @@ fn this_host_has_a_loopback_address() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn all_loopback_addresses_have_the_mtu_of_lo() {
     let mtu = interface_mtu([127, 0, 0, 1].into());
     assert!(mtu.is_some_and(|mtu| mtu >= 1_280), "{mtu:?}");
