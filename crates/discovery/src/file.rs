@@ -1,6 +1,6 @@
 //! FILE_PING: discovery through a shared directory, which has one subdirectory per cluster.
 
-use crate::settings::{bad_setting, join_timeout, store_attributes};
+use crate::settings::{join_timeout, store_attributes};
 use crate::store::{Item, Layout, MAX_ITEMS, Store, StoreProvider, list};
 use crate::subdirectory::Subdirectory;
 use rgroups_core::Protocol;
@@ -30,7 +30,8 @@ impl ProtocolFactory for FilePingConfig {
 
     fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         if self.location.is_empty() {
-            problems.push(bad_setting("FILE_PING.location is empty; set it to a shared directory"));
+            let what = "FILE_PING.location is empty; set it to a shared directory";
+            problems.push(PlanProblem::error(&[("FILE_PING", "location")], what));
         }
     }
 

@@ -116,16 +116,13 @@ pub(crate) fn non_blank(value: &Option<String>) -> Option<&str> {
     value.as_deref().map(str::trim).filter(|text| !text.is_empty())
 }
 
-pub(crate) fn bad_setting(what: impl Into<String>) -> PlanProblem {
-    PlanProblem::BadSetting { what: what.into() }
-}
-
 /// Returns the problem of a protocol that probes the transport's port when that port is ephemeral.
-pub(crate) fn no_fixed_port(protocol: &str) -> PlanProblem {
-    bad_setting(format!(
+pub(crate) fn no_fixed_port(protocol: &'static str) -> PlanProblem {
+    let what = format!(
         "{protocol}.port is unset and the transport's bind_port is 0, so the port of the other \
          members is unknown; set one of them"
-    ))
+    );
+    PlanProblem::error(&[(protocol, "port")], what)
 }
 
 /// Returns the problem of a build that lacks `feature`, which `subject` needs.

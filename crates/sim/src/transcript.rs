@@ -3,11 +3,13 @@
 
 use crate::cluster::{StateTransferResult, object_op_index, rpc_index};
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, RpcResult};
+use fnv::FnvHasher;
 use rgroups_core::services::rpc::MemberResponse;
 use rgroups_core::stack::app::SyncEnd;
 use rgroups_core::types::send::SendRefusal;
 use rgroups_core::{OpResult, Pool, Trace, Uuid, View, ViewId};
 use std::fmt::Write;
+use std::hash::Hasher;
 
 /// The running hash of a transcript, and optionally its lines.
 #[derive(Debug)]
@@ -22,7 +24,11 @@ impl Transcript {
     /// Creates an empty transcript. Unless `keep_lines` is set, only the hash is kept.
     #[must_use]
     pub fn new(keep_lines: bool) -> Self {
-        Self { hash: FNV_OFFSET, line: String::new(), lines: keep_lines.then(Vec::new) }
+        Self {
+            hash: FnvHasher::default().finish(),
+            line: String::new(),
+            lines: keep_lines.then(Vec::new),
+        }
     }
 
     /// Adds an event.
@@ -30,9 +36,10 @@ impl Transcript {
         self.line.clear();
         let wrote = write_entry(&mut self.line, entry, history);
         assert!(wrote.is_ok(), "writing to a string cannot fail");
-        for byte in self.line.bytes().chain([b'\n']) {
-            self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
-        }
+        let mut hasher = FnvHasher::with_key(self.hash);
+        hasher.write(self.line.as_bytes());
+        hasher.write_u8(b'\n');
+        self.hash = hasher.finish();
         if let Some(lines) = &mut self.lines {
             lines.push(self.line.clone());
         }
@@ -50,9 +57,6 @@ impl Transcript {
         self.lines.as_deref().unwrap_or_default()
     }
 }
-
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// Writes `time node: event`.
 fn write_entry(w: &mut String, entry: &HistoryEntry, h: &History) -> std::fmt::Result {

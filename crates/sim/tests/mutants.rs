@@ -30,11 +30,11 @@ fn is_detected(mutant: Mutant, profile: Profile) -> bool {
 
 /// Returns whether some seed of `baseline` fails with the mutant and passes without it.
 fn is_detected_with(mutant: Mutant, baseline: RunSpec) -> bool {
-    let run_spec = RunSpec { mutant: Some(mutant.name().into()), ..baseline.clone() };
+    let run_spec = RunSpec { mutant: Some(mutant.to_string()), ..baseline.clone() };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let summary = swarm::run(1..1 + SEEDS, &[run_spec], threads, &|o| o.violations.is_empty());
     for o in &summary.failures {
-        println!("{}: seed {}: {}", mutant.name(), o.seed, o.violations[0]);
+        println!("{mutant}: seed {}: {}", o.seed, o.violations[0]);
     }
     // A seed that also fails without the mutant does not count as a detection.
     summary.failures.iter().any(|o| swarm::run_seed(o.seed, &baseline).violations.is_empty())

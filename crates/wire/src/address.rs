@@ -14,7 +14,7 @@ use core::net::{IpAddr, SocketAddr};
 ///
 /// Both halves compare as signed integers, as in Java, so that rgroups and JGroups members reach
 /// the same result in elections.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Uuid {
     /// Most significant half.
     #[serde(with = "postcard::fixint::be")]

@@ -1,7 +1,7 @@
 //! Protocol ids, which precede each header and identify the protocol that owns it.
 
 /// The id of the protocol that owns a header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtId(pub i16);
 
 macro_rules! prot_ids {

@@ -19,9 +19,7 @@ impl Node {
         let kind = transport.as_ref().map_or(TransportKind::Udp, TransportConfig::kind);
         let links = match &transport {
             Some(TransportConfig::Tcp(c)) => LinkConfig::from(c),
-            Some(TransportConfig::Udp(_) | TransportConfig::InProcess(_)) | None => {
-                LinkConfig::default()
-            }
+            _ => LinkConfig::default(),
         };
         let mut node =
             Node::from_layers(layers, kind, LinkConfig { wire: plan.wire(), ..links }, env);

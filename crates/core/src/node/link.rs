@@ -99,28 +99,18 @@ pub(super) enum LinkEvent {
 }
 
 /// The reason why there is no connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(super) enum Down {
     /// The peer's host refused the connection.
     Refused,
     /// The attempt timed out, or the host is unreachable.
     Unreachable,
     /// The peer announced the close.
+    #[strum(serialize = "closed by the peer")]
     Graceful,
     /// The connection ended without an announcement, or carried invalid data.
     Lost,
-}
-
-impl Down {
-    /// Returns the text used in trace events.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Down::Refused => "refused",
-            Down::Unreachable => "unreachable",
-            Down::Graceful => "closed by the peer",
-            Down::Lost => "lost",
-        }
-    }
 }
 
 /// The side that opened a connection.

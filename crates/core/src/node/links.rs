@@ -568,7 +568,7 @@ impl Links {
             out.counters.failed += 1;
             self.forget_failed_peers(now, LinkConfig::MAX_BACKOFF);
         }
-        out.link(now, peer, why.as_str());
+        out.link(now, peer, why.into());
         sink(LinkEvent::Down { peer, why });
     }
 
@@ -639,21 +639,15 @@ impl Links {
     /// younger than two seconds are kept, because they may belong to joining members.
     #[cold]
     pub(super) fn retain(&mut self, now: Time, keep: &[SocketAddr], out: &mut Out) {
-        let gone: Vec<SocketAddr> = self
-            .peers
-            .iter()
-            .filter(|(a, p)| {
-                let old = match &p.state {
-                    State::Active { link, .. } => link.since + LinkConfig::REJECTION_WINDOW <= now,
-                    State::AwaitingPeerConnect { .. } => false,
-                    State::Backoff { .. } => true,
-                };
-                old && !keep.iter().any(|k| key(*k) == **a)
-            })
-            .map(|(a, _)| *a)
-            .collect();
-        for peer in gone {
-            self.close(now, peer, out);
+        for peer in self.peers.keys().copied().collect::<Vec<_>>() {
+            let is_old = match &self.peers[&peer].state {
+                State::Active { link, .. } => link.since + LinkConfig::REJECTION_WINDOW <= now,
+                State::AwaitingPeerConnect { .. } => false,
+                State::Backoff { .. } => true,
+            };
+            if is_old && !keep.iter().any(|k| key(*k) == peer) {
+                self.close(now, peer, out);
+            }
         }
     }
 

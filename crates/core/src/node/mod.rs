@@ -113,16 +113,9 @@ impl Node {
         let listeners = env.bound.listeners.iter().enumerate();
         let streams = listeners.map(|(i, (id, at))| Streams::new(*id, i, *at, config)).collect();
         let out = Out { tracing: env.tracing, wire: config.wire, ..Out::default() };
-        let mut stack = Stack::new(
-            layers,
-            Env {
-                local: env.local,
-                name: env.name,
-                physical: local_addr,
-                seed: env.seed,
-                tracing: env.tracing,
-            },
-        );
+        let NodeEnv { local, name, seed, tracing, .. } = env;
+        let mut stack =
+            Stack::new(layers, Env { local, name, physical: local_addr, seed, tracing });
         stack.inner.group.wire = config.wire;
         stack.inner.group.socket = env.bound.socket;
         stack.inner.group.listeners = env.bound.listeners;
@@ -155,40 +148,34 @@ impl Node {
     /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
         let Node { stack, io, streams, bare, out, finished, .. } = self;
-        let (conn, port) = match &ev {
-            RawEvent::Datagram { .. } => {
-                if let (TransportIo::Datagrams(io), RawEvent::Datagram { from, bytes }) = (io, ev)
-                    && let (false, Some(ev)) =
-                        (*finished, io.receive(&stack.group().cluster, from, bytes))
+        let (conn, port) = match ev {
+            RawEvent::Datagram { .. } | RawEvent::Discovery { .. } if *finished => return,
+            RawEvent::Datagram { from, bytes } => {
+                if let TransportIo::Datagrams(io) = io
+                    && let Some(ev) = io.receive(&stack.group().cluster, from, bytes)
                 {
                     stack.receive(now, ev);
                 }
                 return;
             }
-            RawEvent::Discovery { .. } => {
-                if let (false, RawEvent::Discovery { bytes }) = (*finished, ev) {
-                    stack.receive(now, datagrams::decode_discovery(bytes));
-                }
-                return;
+            RawEvent::Discovery { bytes } => {
+                return stack.receive(now, datagrams::decode_discovery(bytes));
             }
             RawEvent::Lookup(owner, found) => {
-                return stack.receive(now, NetEvent::Lookup(*owner, found.clone()));
+                return stack.receive(now, NetEvent::Lookup(owner, found));
             }
             RawEvent::NoHubPeers => return stack.receive(now, NetEvent::ConnectionRefused(None)),
-            RawEvent::Accepted { conn, port, .. } => (*conn, Some(*port)),
+            RawEvent::Accepted { conn, port, .. } => (conn, Some(port)),
             RawEvent::Connected { conn }
             | RawEvent::ConnectFailed { conn, .. }
             | RawEvent::Received { conn, .. }
             | RawEvent::Written { conn, .. }
-            | RawEvent::Closed { conn, .. } => (*conn, None),
+            | RawEvent::Closed { conn, .. } => (conn, None),
         };
-        match io {
-            TransportIo::Mesh(mesh)
-                if port == Some(Port::Transport) || mesh.links.owns_conn(conn) =>
-            {
-                return mesh.receive(now, ev, out, stack);
-            }
-            TransportIo::Mesh(_) | TransportIo::Datagrams(_) => {}
+        if let TransportIo::Mesh(mesh) = io
+            && (port == Some(Port::Transport) || mesh.links.owns_conn(conn))
+        {
+            return mesh.receive(now, ev, out, stack);
         }
         if let Some(bare) =
             bare.iter_mut().find(|s| port == Some(Port::Layer(s.owner)) || s.owns_conn(conn))

@@ -87,16 +87,13 @@ impl Out {
     /// Reports the counters by name.
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&'static str, &str, u64)) {
         let c = &self.counters;
-        for (name, value) in [
-            ("frames_unsent", c.unsent),
-            ("frames_oversized", c.oversized),
-            ("connections_rejected", c.rejected),
-            ("connections_garbage", c.garbage),
-            ("connections_unidentified", c.unidentified),
-            ("connections_failed", c.failed),
-            ("connections_made", c.made),
-        ] {
-            out("EDGE", name, value);
-        }
+
+        out("EDGE", "frames_unsent", c.unsent);
+        out("EDGE", "frames_oversized", c.oversized);
+        out("EDGE", "connections_rejected", c.rejected);
+        out("EDGE", "connections_garbage", c.garbage);
+        out("EDGE", "connections_unidentified", c.unidentified);
+        out("EDGE", "connections_failed", c.failed);
+        out("EDGE", "connections_made", c.made);
     }
 }

@@ -112,12 +112,10 @@ impl SendWindows {
     /// Returns the member that limits the queue, if known, when the message has to wait.
     #[inline]
     pub fn admit(&mut self, queue: QueueId, cost: u64, oversize: bool) -> Result<(), Option<Uuid>> {
-        if queue == QueueId::Free {
-            return Ok(());
-        }
         let min_credits = match queue {
             QueueId::Multicast => self.multicast_min_credits,
-            QueueId::Unicast(_) | QueueId::Free => self.unicast_min_credits,
+            QueueId::Unicast(_) => self.unicast_min_credits,
+            QueueId::Free => return Ok(()),
         };
         let Some(w) = self.get_mut(queue) else { return Err(None) };
         let fits = cost <= w.available || oversize && w.may_never_fit(cost, min_credits);
@@ -131,10 +129,7 @@ impl SendWindows {
 
     /// Records a message that is accepted whether or not it fits, and leaves the window open.
     pub fn exceed(&mut self, queue: QueueId, cost: u64) {
-        if let QueueId::Unicast(to) = queue {
-            self.unicast.entry(to).or_default();
-        }
-        if let Some(w) = self.get_mut(queue) {
+        if let Some(w) = self.get_or_insert(queue) {
             w.available = w.available.saturating_sub(cost);
             w.queued += cost;
         }
@@ -142,10 +137,7 @@ impl SendWindows {
 
     /// Records a one-way send that waits for its result, and closes its queue until it has completed.
     pub fn enqueue_waiting(&mut self, queue: QueueId, cost: u64) {
-        if let QueueId::Unicast(to) = queue {
-            self.unicast.entry(to).or_default();
-        }
-        if let Some(w) = self.get_mut(queue) {
+        if let Some(w) = self.get_or_insert(queue) {
             w.waiting += 1;
             w.queued += cost;
         }
@@ -161,11 +153,7 @@ impl SendWindows {
     /// Applies the state of a queue at the end of a turn.
     pub fn update(&mut self, update: WindowUpdate) {
         let WindowUpdate { queue, capacity, reachable, max, completed } = update;
-        let w = match queue {
-            QueueId::Multicast => &mut self.multicast,
-            QueueId::Unicast(to) => self.unicast.entry(to).or_default(),
-            QueueId::Free => return,
-        };
+        let Some(w) = self.get_or_insert(queue) else { return };
         w.waiting = w.waiting.saturating_sub(completed);
         w.held = capacity.as_ref().is_some_and(|c| !c.queue_open);
         if reachable {
@@ -206,6 +194,13 @@ impl SendWindows {
             QueueId::Multicast => Some(&self.multicast),
             QueueId::Unicast(to) => self.unicast.get(&to),
             QueueId::Free => None,
+        }
+    }
+
+    fn get_or_insert(&mut self, queue: QueueId) -> Option<&mut Window> {
+        match queue {
+            QueueId::Unicast(to) => Some(self.unicast.entry(to).or_default()),
+            _ => self.get_mut(queue),
         }
     }
 

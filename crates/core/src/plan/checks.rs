@@ -3,6 +3,7 @@
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};
 use crate::protocols::discovery::{MpingConfig, TcpPingConfig};
+use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::transport::{ClientAuth, TcpConfig};
 use crate::protocols::transport::{TransportConfig, UdpConfig};
 use crate::stack::size::HEADROOM;
@@ -12,7 +13,6 @@ use crate::types::capabilities;
 use crate::wire::Version;
 use crate::{Facility, Spec};
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
@@ -22,7 +22,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     for (config, spec) in plan.protocols.iter().zip(&specs) {
         if spec.id.is_none() && (config.listener().is_some() || config.provider().is_some()) {
             let what = format!("{} needs a protocol id to own a listener or a provider", spec.name);
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(spec.name, "")], what));
         }
         if config.name() != spec.name {
             problems.push(PlanProblem::NameDiffers { plan: config.name(), spec: spec.name });
@@ -37,13 +37,18 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
     check_conflicts(&specs, problems);
     check_dependencies(&specs, problems);
-    check_flow_control_above_membership(&specs, problems);
-    check_state_transfer_above(&specs, problems);
-    check_total_order(&specs, problems);
+    check_order(&specs, problems);
     super::ids::check(plan, problems);
     check_addresses(plan, problems);
     check_sizes(plan, problems);
     check_durations(plan, problems);
+    check_tls(plan, problems);
+    check_merge_detection(plan, problems);
+    check_synchrony(plan, problems);
+    check_overrides(plan, problems);
+    check_sequencer(plan, problems);
+    check_compression(plan, problems);
+    check_fork(plan, problems);
     plan.protocols.iter().for_each(|config| config.check(plan, problems));
     check_windows(plan, problems);
     check_wire_version(plan, problems);
@@ -58,7 +63,7 @@ fn check_wire_version(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             let what = format!(
                 "{name}.wire_version={version}: JGroups 5.3 has no {protocol}; use {instead}"
             );
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(name, "wire_version")], what));
         }
     }
 }
@@ -72,11 +77,8 @@ fn check_conflicts(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
                 continue;
             }
             let (first, second) = (a.name, b.name);
-            match (a.id, b.id) {
-                (Some(x), Some(y)) if x == y => {
-                    problems.push(PlanProblem::SameHeaderId { id: x.0, first, second });
-                }
-                _ => {}
+            if let Some(id) = a.id.filter(|_| a.id == b.id) {
+                problems.push(PlanProblem::SameHeaderId { id: id.0, first, second });
             }
             let both = b.provides.iter().find(|s| a.provides.contains(s) && !may_share(**s));
             if let Some(service) = both {
@@ -92,21 +94,18 @@ fn may_share(service: Facility) -> bool {
         Facility::FailureDetection | Facility::Faults | Facility::Discovery => true,
         // Any discovery layer can send the response to an observer.
         Facility::Service(id) => id == crate::protocols::observer::REPORTS,
-        Facility::Transport
-        | Facility::MergeDetection
-        | Facility::Verification
-        | Facility::ReliableMulticast
-        | Facility::ReliableUnicast
-        | Facility::Stability
-        | Facility::Membership
-        | Facility::MulticastCredits
-        | Facility::UnicastCredits
-        | Facility::Fragmentation
-        | Facility::SyncSends
-        | Facility::Barrier
-        | Facility::StateTransfer
-        | Facility::TotalOrder
-        | Facility::Admission => false,
+        _ => false,
+    }
+}
+
+/// Warns about flow control settings that other settings override.
+fn check_overrides(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let multicast = plan.config().map(MfcConfig::overridden).unwrap_or_default();
+    let unicast = plan.config().map(UfcConfig::overridden).unwrap_or_default();
+    for (protocol, overridden) in [("MFC", multicast), ("UFC", unicast)] {
+        for what in overridden {
+            problems.push(PlanProblem::warning(&[(protocol, "")], format!("{protocol}: {what}")));
+        }
     }
 }
 
@@ -127,7 +126,7 @@ fn check_dependencies(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
                 let is_absent = !wrong_side.iter().any(|s| offers(&s));
                 if *need == Facility::FailureDetection && is_absent {
                     let what = format!("{protocol} has no effect without a failure detector");
-                    problems.push(PlanProblem::Warning { what });
+                    problems.push(PlanProblem::warning(&[(protocol, "")], what));
                     continue;
                 }
                 problems.push(match wrong_side.iter().find(offers) {
@@ -139,61 +138,38 @@ fn check_dependencies(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Checks that flow control is above GMS. GMS buffers the messages of a non-member until a view
-/// includes that sender, and flow control must count them in the sender's account only when GMS
-/// releases them. Below GMS, it would count them while the sender is still a non-member.
-fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(gms) = specs.iter().position(|s| s.provides.contains(&Facility::Membership)) else {
-        return;
-    };
-    for s in &specs[..gms] {
-        let credits = [Facility::MulticastCredits, Facility::UnicastCredits];
-        let already = s.needs_below.contains(&Facility::Membership);
-        if !already && s.provides.iter().any(|p| credits.contains(p)) {
-            let (protocol, other) = (s.name, specs[gms].name);
-            problems.push(PlanProblem::WrongOrder { protocol, other, below: true });
-        }
-    }
-}
-
-/// Checks that state transfer is above fragmentation, flow control, RSVP and BARRIER. The messages
-/// that carry a state must be fragmented and flow-controlled like any others, and only the layers
-/// above BARRIER can use it.
-fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::StateTransfer)) else {
-        return;
-    };
-    let lower = [
-        Facility::Fragmentation,
-        Facility::MulticastCredits,
-        Facility::UnicastCredits,
-        Facility::SyncSends,
-        Facility::Barrier,
+/// Checks the order of protocols that interact, although neither needs the other.
+fn check_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
+    use Facility::*;
+    let rules: [(Facility, &[Facility], bool); 5] = [
+        // GMS buffers the messages of a non-member until a view includes their sender. Flow control
+        // must count them only when GMS releases them.
+        (MulticastCredits, &[Membership], true),
+        (UnicastCredits, &[Membership], true),
+        // A state is fragmented and flow-controlled like any other message, and only the layers
+        // above BARRIER can use it.
+        (
+            StateTransfer,
+            &[Fragmentation, MulticastCredits, UnicastCredits, SyncSends, Barrier],
+            true,
+        ),
+        // A message waits for credit both when it is forwarded to the sequencer and when the
+        // sequencer multicasts it.
+        (TotalOrder, &[MulticastCredits, UnicastCredits], true),
+        // RSVP and state transfer must see the ordered messages.
+        (TotalOrder, &[SyncSends, StateTransfer], false),
     ];
-    for s in &specs[at..] {
-        if s.provides.iter().any(|p| lower.contains(p)) {
-            let (protocol, other) = (specs[at].name, s.name);
-            problems.push(PlanProblem::WrongOrder { protocol, other, below: true });
+    for (facility, others, below) in rules {
+        let Some(at) = specs.iter().position(|s| s.provides.contains(&facility)) else { continue };
+        let wrong_side = if below { &specs[at..] } else { &specs[..at] };
+        for s in wrong_side.iter().filter(|s| s.provides.iter().any(|p| others.contains(p))) {
+            let problem =
+                PlanProblem::WrongOrder { protocol: specs[at].name, other: s.name, below };
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
         }
     }
-}
-
-/// Checks the position of total order. Flow control must be below it, because a message must wait
-/// for credit both when its sender forwards it to the sequencer and when the sequencer multicasts
-/// it. RSVP and state transfer must be above it, to see the ordered messages.
-fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::TotalOrder)) else {
-        return;
-    };
-    let protocol = specs[at].name;
-    let mut misplaced = |side: &[Spec], services: &[Facility], below| {
-        for s in side.iter().filter(|s| s.provides.iter().any(|p| services.contains(p))) {
-            problems.push(PlanProblem::WrongOrder { protocol, other: s.name, below });
-        }
-    };
-    misplaced(&specs[at..], &[Facility::MulticastCredits, Facility::UnicastCredits], true);
-    let upper = [Facility::SyncSends, Facility::StateTransfer];
-    misplaced(&specs[..at], &upper, false);
 }
 
 /// Checks that the address which a member advertises is reachable by others, and that all addresses
@@ -203,7 +179,7 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         Some(TransportConfig::Udp(c)) => {
             let group = c.mcast_addr.filter(|_| c.ip_mcast);
             check_multicast_addr("UDP", group, problems);
-            check_ip_version("UDP", c.bind_addr.as_ref(), "UDP.mcast_addr", group, problems);
+            check_ip_version("UDP", c.bind_addr.as_ref(), ("UDP", "mcast_addr"), group, problems);
             ("UDP", c.bind_addr, c.external_addr)
         }
         Some(TransportConfig::Tcp(c)) => ("TCP", c.bind_addr, c.external_addr),
@@ -212,11 +188,11 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     if let Some(c) = plan.config::<MpingConfig>() {
         check_multicast_addr("MPING", c.mcast_addr, problems);
         let own = c.bind_addr.as_ref().or(bind.as_ref());
-        check_ip_version(name, own, "MPING.mcast_addr", c.mcast_addr, problems);
+        check_ip_version(name, own, ("MPING", "mcast_addr"), c.mcast_addr, problems);
     }
     for host in plan.config::<TcpPingConfig>().iter().flat_map(|c| &c.initial_hosts) {
         let ip = host.addr().map(|at| at.ip());
-        check_ip_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
+        check_ip_version(name, bind.as_ref(), ("TCPPING", "initial_hosts"), ip, problems);
     }
     let attribute = if external.is_some() { "external_addr" } else { "bind_addr" };
     let own = external.or(bind).as_ref().and_then(BindAddr::literal);
@@ -225,62 +201,70 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             "{name}.{attribute}={addr}: the address is advertised to other members, so it must be \
              that of a specific interface"
         );
-        problems.push(PlanProblem::BadSetting { what });
+        let hint = "use a rule such as site_local, match-interface:eth0 or loopback";
+        problems.push(PlanProblem::error(&[(name, attribute)], what).with_hint(hint));
     }
 }
 
 /// Checks the `tls.*` attributes of TCP, without reading the files that they name.
-pub(super) fn tls(c: &TcpConfig, problems: &mut Vec<PlanProblem>) {
-    let mut error = |what: &str| problems.push(PlanProblem::BadSetting { what: what.into() });
+fn check_tls(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let Some(c) = plan.config::<TcpConfig>() else { return };
+    let mut error =
+        |attribute, what| problems.push(PlanProblem::error(&[("TCP", attribute)], what));
     match (c.tls_enabled, &c.tls_keystore_path) {
         (false, None) => return,
         (false, Some(_)) => {
             let what = "TCP.tls.keystore_path is set, but TCP.tls.enabled is not: connections are \
                         not encrypted";
-            return problems.push(PlanProblem::Warning { what: what.into() });
+            return problems.push(PlanProblem::warning(&[("TCP", "tls.keystore_path")], what));
         }
-        (true, None) => error("TCP.tls.enabled=true requires tls.keystore_path"),
+        (true, None) => error("tls.enabled", "TCP.tls.enabled=true requires tls.keystore_path"),
         (true, Some(_)) => {}
     }
     if !c.allows_tls_version("TLSv1.3") && !c.allows_tls_version("TLSv1.2") {
-        error("TCP.tls.protocols must include TLSv1.3 or TLSv1.2");
+        error("tls.protocols", "TCP.tls.protocols must include TLSv1.3 or TLSv1.2");
     }
     if c.tls_allowed_names.is_some() && c.tls_client_auth != ClientAuth::Need {
-        error("TCP.tls.allowed_names requires tls.client_auth=NEED");
+        error("tls.allowed_names", "TCP.tls.allowed_names requires tls.client_auth=NEED");
     }
     if c.tls_client_auth != ClientAuth::Need {
         let what = "TCP.tls.client_auth is not NEED: a process without a certificate can join the \
                     group and read its messages";
-        problems.push(PlanProblem::Warning { what: what.into() });
+        problems.push(PlanProblem::warning(&[("TCP", "tls.client_auth")], what));
     }
 }
 
-fn check_multicast_addr(protocol: &str, group: Option<IpAddr>, problems: &mut Vec<PlanProblem>) {
+fn check_multicast_addr(
+    protocol: &'static str,
+    group: Option<IpAddr>,
+    problems: &mut Vec<PlanProblem>,
+) {
     if let Some(addr) = group.filter(|g| !g.is_multicast()) {
         let what = format!(
             "{protocol}.mcast_addr={addr}: not a multicast address; use one in 239.0.0.0/8, or a \
              protocol without multicast"
         );
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[(protocol, "mcast_addr")], what));
     }
 }
 
 /// Checks that two addresses have the same IP version. The driver checks a `bind_addr` that has to
 /// be resolved first.
 fn check_ip_version(
-    transport: &str,
+    transport: &'static str,
     bind: Option<&BindAddr>,
-    attribute: &str,
+    (protocol, attribute): super::Setting,
     other: Option<IpAddr>,
     problems: &mut Vec<PlanProblem>,
 ) {
     let (Some(own), Some(other)) = (bind.and_then(BindAddr::literal), other) else { return };
     if own.is_ipv4() != other.is_ipv4() {
         let what = format!(
-            "{transport}.bind_addr={own} and {attribute}={other}: all members of a group must use \
-             one version of IP, either IPv4 or IPv6"
+            "{transport}.bind_addr={own} and {protocol}.{attribute}={other}: all members of a group \
+             must use one version of IP, either IPv4 or IPv6"
         );
-        problems.push(PlanProblem::BadSetting { what });
+        let causes = [(transport, "bind_addr"), (protocol, attribute)];
+        problems.push(PlanProblem::error(&causes, what));
     }
 }
 
@@ -295,7 +279,9 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
                     "{fragmentation}.frag_size={frag_size} is not below {fc}.max_credits={max}: each \
                      fragment must wait for the previous one's credit"
                 );
-                problems.push(PlanProblem::Warning { what });
+                let hint = format!("lower {fragmentation}.frag_size or raise {fc}.max_credits");
+                let causes = [(fragmentation, "frag_size"), (fc, "max_credits")];
+                problems.push(PlanProblem::warning(&causes, what).with_hint(hint));
             }
         }
     }
@@ -303,13 +289,13 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let max_size = transport.max_size() as u64;
     if max_size < HEADROOM {
         let what = format!("max_size={max_size}: a frame must hold at least {HEADROOM} bytes");
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[(transport.name(), "max_size")], what));
     }
     let udp = transport.packet_limit().is_some();
     let limit = UdpConfig::MAX_DATAGRAM as u64;
     if udp && max_size > limit {
         let what = format!("UDP.max_size={max_size}: a datagram holds at most {limit} bytes");
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[("UDP", "max_size")], what));
     }
     if let Some(max_frame) =
         transport.frame_limit().filter(|max_frame| !udp && max_size > *max_frame)
@@ -317,7 +303,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let what = format!(
             "TCP.max_size={max_size}: max_length and send_queue_bytes limit frames to {max_frame} bytes"
         );
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[("TCP", "max_size")], what));
     }
     let unfragmented =
         plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != fragmentation);
@@ -326,7 +312,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             "no {fragmentation} below {name}: it stalls once the names of all counters in use \
              exceed one datagram"
         );
-        problems.push(PlanProblem::Warning { what });
+        problems.push(PlanProblem::warning(&[(fragmentation, ""), (name, "")], what));
     }
     match frag {
         Some(size) if udp && size + HEADROOM > limit => {
@@ -335,19 +321,17 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
                  at most {}",
                 limit - HEADROOM
             );
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(fragmentation, "frag_size")], what));
         }
         Some(size) if size + HEADROOM > max_size => {
             let what = format!(
                 "{fragmentation}.frag_size={size} leaves no space for headers in frames of max_size={max_size}"
             );
-            problems.push(PlanProblem::Warning { what });
+            problems.push(PlanProblem::warning(&[(fragmentation, "frag_size")], what));
         }
         None if udp => {
-            let what = String::from(
-                "no FRAG2 above UDP: messages that do not fit in a datagram are refused",
-            );
-            problems.push(PlanProblem::Warning { what });
+            let what = "no FRAG2 above UDP: messages that do not fit in a datagram are refused";
+            problems.push(PlanProblem::warning(&[("UDP", "")], what));
         }
         Some(_) | None => {}
     }
@@ -355,7 +339,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 
 /// Checks that MERGE3 is configured to multicast only if the transport's multicasts also reach
 /// members outside the current view. Otherwise partitions would never find each other.
-pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+fn check_merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(transport) = plan.transport() else { return };
     let multicast = value::<bool>(plan, "MERGE3", "multicast");
     if multicast == Some(true) && !transport.multicasts() {
@@ -364,15 +348,8 @@ pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>)
              would not find each other; set it to false",
             transport.name()
         );
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[("MERGE3", "multicast")], what));
     }
-}
-
-/// Reports attributes that another attribute overrides. They are only warnings, because JGroups'
-/// own files contain such combinations.
-pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut Vec<PlanProblem>) {
-    let warning = |what| PlanProblem::Warning { what: format!("{protocol}: {what}") };
-    problems.extend(overridden.into_iter().map(warning));
 }
 
 /// Checks that the windows of NAKACK4 and UNICAST4 have a non-zero capacity, and that their other
@@ -384,24 +361,25 @@ fn check_windows(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let threshold = value::<u32>(plan, protocol, "ack_threshold").unwrap_or_default();
         if capacity == 0 {
             let what = format!("{protocol}.capacity=0: no message could be sent");
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(protocol, "capacity")], what));
         } else if threshold > capacity {
             let what = format!(
                 "{protocol}.ack_threshold={threshold} is above {protocol}.capacity={capacity}: \
                  acknowledgements are sent only once per xmit_interval"
             );
-            problems.push(PlanProblem::Warning { what });
+            let causes = [(protocol, "ack_threshold"), (protocol, "capacity")];
+            problems.push(PlanProblem::warning(&causes, what));
         }
     }
     if plan.find("NAKACK4").is_some() && plan.find("STABLE").is_some() {
         let what =
             "STABLE has no effect above NAKACK4, which purges acknowledged messages; remove it";
-        problems.push(PlanProblem::Warning { what: what.into() });
+        problems.push(PlanProblem::warning(&[("STABLE", "")], what));
     }
     if value::<bool>(plan, "NAKACK4", "dynamic_buffers") == Some(true) && plan.find("MFC").is_none()
     {
         let what = "NAKACK4.dynamic_buffers=true without MFC: the send window is unbounded";
-        problems.push(PlanProblem::Warning { what: what.into() });
+        problems.push(PlanProblem::warning(&[("NAKACK4", "dynamic_buffers")], what));
     }
 }
 
@@ -416,7 +394,7 @@ fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     for (protocol, attribute, action) in intervals {
         if value::<Duration>(plan, protocol, attribute) == Some(Duration::ZERO) {
             let what = format!("{protocol}.{attribute}=0: {action} continuously");
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(protocol, attribute)], what));
         }
     }
     // A joining member waits for discovery for at most twice `join_timeout`, then considers it
@@ -432,7 +410,8 @@ fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
                 "{discovery}.join_wait={wait} is more than twice GMS.join_timeout={join_timeout}: \
                  joining members would not wait for discovery responses; make them equal"
             );
-            problems.push(PlanProblem::BadSetting { what });
+            let causes = [(discovery, "join_wait"), ("GMS", "join_timeout")];
+            problems.push(PlanProblem::error(&causes, what));
         }
     }
     let pairs = [
@@ -451,24 +430,29 @@ fn check_durations(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             let what = format!(
                 "{protocol}.{longer}={long} is below {protocol}.{shorter}={short}: {consequence}"
             );
-            problems.push(PlanProblem::BadSetting { what });
+            let hint = format!("raise {protocol}.{longer} or lower {protocol}.{shorter}");
+            let causes = [(protocol, longer), (protocol, shorter)];
+            problems.push(PlanProblem::error(&causes, what).with_hint(hint));
         }
     }
 }
 
 /// Checks that members retain delivered messages, which view synchrony needs for retransmission.
-pub(super) fn synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+fn check_synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let wanted = value::<bool>(plan, "GMS", "view_synchrony") == Some(true);
     if wanted && plan.capabilities() & capabilities::VIEW_SYNCHRONY == 0 {
         let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: \
                     members must retain messages to retransmit them to each other";
-        problems.push(PlanProblem::BadSetting { what: what.into() });
+        problems.push(PlanProblem::error(&[("GMS", "view_synchrony")], what));
     }
 }
 
 /// Warns if members retain no delivered messages, without which total order does not survive a
 /// change of sequencer.
-pub(super) fn sequencer(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+fn check_sequencer(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    if plan.find("SEQUENCER").is_none() {
+        return;
+    }
     let (cause, remedy) = if plan.find("NAKACK4").is_some() {
         ("NAKACK4", "use NAKACK2, as in udp.xml and tcp.xml")
     } else if value::<bool>(plan, "NAKACK2", "discard_delivered_msgs") == Some(true) {
@@ -480,14 +464,15 @@ pub(super) fn sequencer(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         "SEQUENCER with {cause}: when the sequencer changes, members can lose or reorder the \
          messages of live senders; {remedy}"
     );
-    problems.push(PlanProblem::Warning { what });
+    let causes = [("SEQUENCER", ""), ("NAKACK2", "discard_delivered_msgs")];
+    problems.push(PlanProblem::warning(&causes, what));
 }
 
 /// Checks the level and the position of COMPRESS.
-pub(super) fn compression(level: u16, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    if level > 9 {
+fn check_compression(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    if let Some(level @ 10..) = value::<u16>(plan, "COMPRESS", "compression_level") {
         let what = format!("COMPRESS.compression_level={level}: the level must be from 0 to 9");
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[("COMPRESS", "compression_level")], what));
     }
     let nakack = plan.first_of(&["NAKACK2", "NAKACK4"]);
     if plan.is_below(nakack, "COMPRESS") && plan.is_below("COMPRESS", "SEQUENCER") {
@@ -495,12 +480,13 @@ pub(super) fn compression(level: u16, plan: &StackPlan, problems: &mut Vec<PlanP
             "COMPRESS is between {nakack} and SEQUENCER, but {nakack} must read the messages that \
              SEQUENCER wraps; move COMPRESS above SEQUENCER on all members"
         );
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(&[("COMPRESS", "")], what));
     }
 }
 
 /// Checks that the FORK of JGroups members does not change the format of states.
-pub(super) fn fork(process_state_events: bool, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+fn check_fork(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    let process_state_events = value(plan, "FORK", "process_state_events") == Some(true);
     let state = plan.first_of(&["STATE", "STATE_SOCK"]);
     if process_state_events && plan.is_below(state, "FORK") {
         let what = format!(
@@ -508,7 +494,7 @@ pub(super) fn fork(process_state_events: bool, plan: &StackPlan, problems: &mut 
              channels to a state, and rgroups members do not; set it to false to transfer states \
              between them"
         );
-        problems.push(PlanProblem::Warning { what });
+        problems.push(PlanProblem::warning(&[("FORK", "process_state_events")], what));
     }
 }
 

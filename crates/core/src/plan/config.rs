@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
-use core::ops::{Deref, DerefMut};
+use derive_more::{Deref, DerefMut};
 
 /// Builds a protocol from its configuration. Built-in and custom protocols implement it alike.
 ///
@@ -62,7 +62,11 @@ pub trait ProtocolFactory: Attributes + Any + fmt::Debug + Send + Sync {
 }
 
 /// The configuration of one protocol, of any [`ProtocolFactory`] type.
+#[derive(derive_more::Debug, Deref, DerefMut)]
+#[debug("{factory:?}")]
 pub struct ProtocolConfig {
+    #[deref(forward)]
+    #[deref_mut(forward)]
     factory: Box<dyn ProtocolFactory>,
     /// Clones `factory` as its concrete type.
     clone: fn(&ProtocolConfig) -> Option<ProtocolConfig>,
@@ -85,26 +89,6 @@ impl Clone for ProtocolConfig {
         let clone =
             (self.clone)(self).expect("`factory` should have the type that `clone` expects");
         Self { id: self.id, ..clone }
-    }
-}
-
-impl fmt::Debug for ProtocolConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.factory.fmt(f)
-    }
-}
-
-impl Deref for ProtocolConfig {
-    type Target = dyn ProtocolFactory;
-
-    fn deref(&self) -> &Self::Target {
-        &*self.factory
-    }
-}
-
-impl DerefMut for ProtocolConfig {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut *self.factory
     }
 }
 
@@ -157,7 +141,8 @@ impl ProtocolConfig {
 }
 
 /// A protocol without attributes.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{name}")]
 struct NoAttributes {
     name: &'static str,
     build: Constructor<dyn Protocol>,
@@ -165,12 +150,6 @@ struct NoAttributes {
 }
 
 type Constructor<T> = Arc<dyn Fn() -> Box<T> + Send + Sync>;
-
-impl fmt::Debug for NoAttributes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
-    }
-}
 
 impl Attributes for NoAttributes {
     fn protocol(&self) -> &'static str {

@@ -85,7 +85,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     for (config, default, id) in plan.changed_ids() {
         if let Some(why) = plan.id_obstacle(config, default, id) {
             let what = format!("{}.id={}: {why}", config.name(), id.0);
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(config.name(), "id")], what));
         }
     }
 }

@@ -19,7 +19,7 @@ mod tier;
 
 pub use config::{ProtocolConfig, ProtocolFactory};
 pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX};
-pub use problem::PlanProblem;
+pub use problem::{PlanProblem, Setting};
 pub use registry::Registry;
 pub use tier::Tier;
 
@@ -36,6 +36,7 @@ use crate::protocols::transport::TransportConfig;
 use crate::services::rpc::Correlator;
 use crate::stack::net::Listener;
 use crate::stack::provider::DiscoveryProvider;
+use crate::types::attributes::AttrError;
 use crate::types::attributes::{Attributes, ByteSize, nearest};
 use crate::types::capabilities;
 use crate::types::metadata::Metadata;
@@ -211,45 +212,38 @@ impl StackPlan {
 
     /// Returns the value of an attribute as text.
     pub fn get(&self, protocol: &str, attribute: &str) -> Result<String, PlanProblem> {
-        if let Some(name) = self.diag_attribute(protocol, attribute) {
-            let value = self.diag.show(name);
-            return value.ok_or_else(|| {
-                PlanProblem::no_such_attribute(self.diag.protocol(), name, Some(&self.diag))
-            });
-        }
         if let Some(id) =
             self.find(protocol).filter(|p| p.is_id(attribute)).and_then(ProtocolConfig::id)
         {
             return Ok(alloc::format!("{}", id.0));
         }
-        let settings = self.settings(protocol).ok_or_else(|| self.no_such_protocol(protocol))?;
-        settings.show(attribute).ok_or_else(|| {
-            PlanProblem::no_such_attribute(settings.protocol(), attribute, Some(settings))
+        let (settings, name): (&dyn Attributes, _) = match self.diag_attribute(protocol, attribute)
+        {
+            Some(name) => (&self.diag, name),
+            None => {
+                (self.settings(protocol).ok_or_else(|| self.no_such_protocol(protocol))?, attribute)
+            }
+        };
+        settings.show(name).ok_or_else(|| PlanProblem::Attribute {
+            protocol: settings.protocol(),
+            error: AttrError::unknown(name, settings.list()),
         })
     }
 
     /// Sets an attribute from text.
     pub fn set(&mut self, protocol: &str, attribute: &str, value: &str) -> Result<(), PlanProblem> {
-        if let Some(name) = self.diag_attribute(protocol, attribute) {
-            let protocol = self.diag.protocol();
-            let set = self.diag.set(name, value);
-            return set.map_err(|error| PlanProblem::Attribute { protocol, error });
-        }
-        if let Some(config) = self.find_mut(protocol).filter(|p| p.is_id(attribute)) {
-            let protocol = config.name();
-            return config
-                .set_id(value)
-                .map_err(|error| PlanProblem::Attribute { protocol, error });
-        }
-        let missing = self.no_such_protocol(protocol);
-        let settings: &mut dyn Attributes =
-            if protocol.eq_ignore_ascii_case(self.admission.protocol()) {
-                &mut self.admission
-            } else {
-                &mut **self.find_mut(protocol).ok_or(missing)?
-            };
-        let protocol = settings.protocol();
-        settings.set(attribute, value).map_err(|error| PlanProblem::Attribute { protocol, error })
+        let (protocol, result) = if let Some(name) = self.diag_attribute(protocol, attribute) {
+            (self.diag.protocol(), self.diag.set(name, value))
+        } else if protocol.eq_ignore_ascii_case(self.admission.protocol()) {
+            (self.admission.protocol(), self.admission.set(attribute, value))
+        } else {
+            match self.find_mut(protocol) {
+                Some(config) if config.is_id(attribute) => (config.name(), config.set_id(value)),
+                Some(config) => (config.name(), config.set(attribute, value)),
+                None => return Err(self.no_such_protocol(protocol)),
+            }
+        };
+        result.map_err(|error| PlanProblem::Attribute { protocol, error })
     }
 
     /// Sets an attribute. An error is reported later by [`StackPlan::validate`].
@@ -351,7 +345,7 @@ impl StackPlan {
         let opened = self.protocols.iter().map(|p| self.with_derived_defaults(p).open());
         let mut layers = opened
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|what| Vec::from([PlanProblem::BadSetting { what }]))?;
+            .map_err(|what| Vec::from([PlanProblem::error(&[], what)]))?;
         // Without membership there is no view to send to, and the plan's top layer receives the
         // application's commands.
         if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {

@@ -1,15 +1,16 @@
 //! The errors and warnings that plan validation reports.
 
 use crate::Facility;
-use crate::types::attributes::{AttrError, Attributes, nearest};
+use crate::types::attributes::AttrError;
 use alloc::string::String;
-use core::fmt;
+use alloc::vec::Vec;
 
 /// An error in a plan, or a warning about it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum PlanProblem {
     /// The plan has no protocol of this name.
+    #[display("the stack has no protocol {name:?}{}", suggestion(*nearest))]
     NoSuchProtocol {
         /// The requested name.
         name: String,
@@ -17,6 +18,7 @@ pub enum PlanProblem {
         nearest: Option<&'static str>,
     },
     /// An attribute does not exist, or its value is invalid.
+    #[display("{protocol}: {error}")]
     Attribute {
         /// The protocol.
         protocol: &'static str,
@@ -24,15 +26,19 @@ pub enum PlanProblem {
         error: AttrError,
     },
     /// The plan has no transport at its bottom.
+    #[display("the lowest protocol must be a transport: UDP, TCP or SHARED_LOOPBACK")]
     NoTransport,
     /// The plan has more protocols than a stack supports.
+    #[display("too many protocols: {_0} (the maximum is 253)")]
     TooManyLayers(usize),
     /// A protocol occurs twice.
+    #[display("{protocol} is in the stack twice")]
     Duplicate {
         /// The protocol.
         protocol: &'static str,
     },
     /// Two protocols provide the same facility.
+    #[display("{first} and {second} both provide {service:?}; remove one")]
     DuplicateFacility {
         /// The facility.
         service: Facility,
@@ -42,6 +48,7 @@ pub enum PlanProblem {
         second: &'static str,
     },
     /// Two protocols use the same header id.
+    #[display("{first} and {second} both use header id {id}")]
     SameHeaderId {
         /// The header id.
         id: i16,
@@ -51,6 +58,7 @@ pub enum PlanProblem {
         second: &'static str,
     },
     /// A protocol requires a facility that no protocol provides.
+    #[display("{protocol} needs a protocol that provides {service:?} {} it", side(*below))]
     Missing {
         /// The protocol that requires it.
         protocol: &'static str,
@@ -60,6 +68,7 @@ pub enum PlanProblem {
         below: bool,
     },
     /// Two protocols are in the wrong order.
+    #[display("{other} must be {} {protocol}", side(*below))]
     WrongOrder {
         /// The protocol that has the requirement.
         protocol: &'static str,
@@ -69,95 +78,72 @@ pub enum PlanProblem {
         below: bool,
     },
     /// The name in a custom protocol's [`Spec`](crate::Spec) differs from its name in the plan.
+    #[display("protocol {plan} has a different name in its spec: {spec}")]
     NameDiffers {
         /// The name in the plan.
         plan: &'static str,
         /// The name in the spec.
         spec: &'static str,
     },
-    /// A value is invalid, or two values conflict.
-    BadSetting {
-        /// One sentence that describes the problem and its fix.
-        what: String,
+    /// A value is invalid or unwise, or two values conflict.
+    #[display("{message}")]
+    Setting {
+        /// The settings that cause the problem, the most relevant first.
+        causes: Vec<Setting>,
+        /// One sentence that describes the problem.
+        message: String,
+        /// A fix that the message does not mention.
+        hint: Option<String>,
+        /// Whether the configuration works, though probably not as intended.
+        is_warning: bool,
     },
     /// This build cannot run a protocol with its settings.
+    #[display("{protocol} is not available: {why}")]
     Unavailable {
         /// The protocol.
         protocol: &'static str,
         /// The reason, such as a missing cargo feature.
         why: String,
     },
-    /// A warning: the configuration works, but probably not as intended.
-    Warning {
-        /// One sentence that describes the problem.
-        what: String,
-    },
 }
 
+/// The names of a protocol and one of its attributes. An empty attribute name refers to the
+/// protocol as a whole.
+pub type Setting = (&'static str, &'static str);
+
 impl PlanProblem {
+    /// Creates a problem with settings that prevents the stack from being built.
+    pub fn error(causes: &[Setting], message: impl Into<String>) -> Self {
+        let (causes, message) = (causes.to_vec(), message.into());
+        Self::Setting { causes, message, hint: None, is_warning: false }
+    }
+
+    /// Creates a problem with settings that work, though probably not as intended.
+    pub fn warning(causes: &[Setting], message: impl Into<String>) -> Self {
+        let (causes, message) = (causes.to_vec(), message.into());
+        Self::Setting { causes, message, hint: None, is_warning: true }
+    }
+
+    pub(super) fn with_hint(mut self, text: impl Into<String>) -> Self {
+        if let Self::Setting { hint, .. } = &mut self {
+            *hint = Some(text.into());
+        }
+        self
+    }
+
     /// Returns whether the stack can be built despite this problem.
     #[must_use]
     pub fn is_warning(&self) -> bool {
-        matches!(self, PlanProblem::Warning { .. })
-    }
-
-    pub(super) fn no_such_attribute(
-        protocol: &'static str,
-        attribute: &str,
-        of: Option<&dyn Attributes>,
-    ) -> Self {
-        let names = of.map_or(&[][..], Attributes::list).iter().map(|a| a.name);
-        let nearest = nearest(attribute, names);
-        PlanProblem::Attribute {
-            protocol,
-            error: AttrError::Unknown { name: attribute.into(), nearest },
-        }
-    }
-}
-
-impl fmt::Display for PlanProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let side = |below: &bool| if *below { "below" } else { "above" };
-        match self {
-            PlanProblem::NoSuchProtocol { name, nearest: Some(n) } => {
-                write!(f, "the stack has no protocol {name:?}; did you mean {n}?")
-            }
-            PlanProblem::NoSuchProtocol { name, nearest: None } => {
-                write!(f, "the stack has no protocol {name:?}")
-            }
-            PlanProblem::Attribute { protocol, error } => write!(f, "{protocol}: {error}"),
-            PlanProblem::NoTransport => {
-                write!(f, "the lowest protocol must be a transport: UDP, TCP or SHARED_LOOPBACK")
-            }
-            PlanProblem::TooManyLayers(n) => {
-                write!(f, "too many protocols: {n} (the maximum is 253)")
-            }
-            PlanProblem::Duplicate { protocol } => write!(f, "{protocol} is in the stack twice"),
-            PlanProblem::DuplicateFacility { service, first, second } => {
-                write!(f, "{first} and {second} both provide {service:?}; remove one")
-            }
-            PlanProblem::SameHeaderId { id, first, second } => {
-                write!(f, "{first} and {second} both use header id {id}")
-            }
-            PlanProblem::Missing { protocol, service, below } => {
-                write!(
-                    f,
-                    "{protocol} needs a protocol that provides {service:?} {} it",
-                    side(below)
-                )
-            }
-            PlanProblem::WrongOrder { protocol, other, below } => {
-                write!(f, "{other} must be {} {protocol}", side(below))
-            }
-            PlanProblem::NameDiffers { plan, spec } => {
-                write!(f, "protocol {plan} has a different name in its spec: {spec}")
-            }
-            PlanProblem::Unavailable { protocol, why } => {
-                write!(f, "{protocol} is not available: {why}")
-            }
-            PlanProblem::BadSetting { what } | PlanProblem::Warning { what } => f.write_str(what),
-        }
+        matches!(self, Self::Setting { is_warning: true, .. })
     }
 }
 
 impl core::error::Error for PlanProblem {}
+
+fn side(below: bool) -> &'static str {
+    if below { "below" } else { "above" }
+}
+
+fn suggestion(nearest: Option<&str>) -> String {
+    nearest.map(|name| alloc::format!("; did you mean {name}?")).unwrap_or_default()
+}

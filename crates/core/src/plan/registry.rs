@@ -3,7 +3,7 @@
 //! The factories of the built-in protocols also declare their
 //! [capability bits](crate::types::capabilities), discovery providers and TCP listeners.
 
-use super::{PlanProblem, ProtocolConfig, ProtocolFactory, StackPlan, checks};
+use super::{ProtocolConfig, ProtocolFactory};
 use crate::Protocol;
 use crate::protocols::barrier::{Barrier, BarrierConfig};
 use crate::protocols::compress::{Compress, CompressConfig};
@@ -37,7 +37,6 @@ use crate::protocols::transport::{InProcessConfig, TcpConfig, Transport, UdpConf
 use crate::services::counter::{Counter, CounterConfig};
 use crate::stack::net::Listener;
 use crate::stack::provider::DiscoveryProvider;
-use crate::types::attributes::Attributes;
 use crate::types::capabilities;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -110,11 +109,7 @@ impl ProtocolFactory for DatagramConfig {
 
 built_in! {
     UdpConfig => Transport,
-    TcpConfig => Transport {
-        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::tls(self, problems);
-        }
-    },
+    TcpConfig => Transport,
     InProcessConfig => Transport,
     PingConfig => Discovery,
     MpingConfig => Discovery,
@@ -124,11 +119,7 @@ built_in! {
         }
     },
     LocalPingConfig => Discovery,
-    Merge3Config => Merge3 {
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::merge_detection(plan, problems);
-        }
-    },
+    Merge3Config => Merge3,
     FdSock2Config => FdSock2 {
         fn listener(&self) -> Option<Listener> {
             Some(self.monitor_ports())
@@ -165,39 +156,15 @@ built_in! {
             capabilities::REFERENCE_DIGESTS
         }
     },
-    GmsConfig => Gms {
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::synchrony(plan, problems);
-        }
-    },
-    MfcConfig => FlowControl {
-        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::overrides(self.protocol(), self.overridden(), problems);
-        }
-    },
-    UfcConfig => FlowControl {
-        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::overrides(self.protocol(), self.overridden(), problems);
-        }
-    },
-    SequencerConfig => Sequencer {
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::sequencer(plan, problems);
-        }
-    },
+    GmsConfig => Gms,
+    MfcConfig => FlowControl,
+    UfcConfig => FlowControl,
+    SequencerConfig => Sequencer,
     Frag2Config => Frag2,
     Frag3Config => Frag2,
     Frag4Config => Frag2,
-    CompressConfig => Compress {
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::compression(self.compression_level, plan, problems);
-        }
-    },
-    ForkConfig => Fork {
-        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-            checks::fork(self.process_state_events, plan, problems);
-        }
-    },
+    CompressConfig => Compress,
+    ForkConfig => Fork,
     RsvpConfig => Rsvp {
         fn capabilities(&self) -> u32 {
             capabilities::FLUSH

@@ -5,10 +5,12 @@ use crate::protocols::reliable::Nakack2Config;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The level of guarantees that a stack provides.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
+#[display("{}", self.name())]
 pub enum Tier {
     /// The protocols of the `udp` and `tcp` presets, with FIFO, view-synchronous, total or uniform
     /// delivery. All guarantees apply.
@@ -30,12 +32,6 @@ impl Tier {
             Tier::Native => "native",
             Tier::Compatible => "compatible",
         }
-    }
-}
-
-impl fmt::Display for Tier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -8,7 +8,7 @@
 //! The layer only provides two timeouts to [`StateTransfer`](super::state::StateTransfer),
 //! which uses the defaults if the stack has no BARRIER.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
+use crate::stack::protocol::{Facility, Protocol, Spec};
 use crate::{Group, Query, Replied};
 use core::time::Duration;
 
@@ -40,19 +40,11 @@ impl Barrier {
 
 impl Protocol for Barrier {
     fn spec(&self) -> Spec {
-        Spec {
-            interests: Interests::default(),
-            provides: &[Facility::Barrier],
-            ..Spec::new("BARRIER")
-        }
+        Spec { provides: &[Facility::Barrier], ..Spec::new("BARRIER") }
     }
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
-        match query {
-            Query::Barrier(reply) => {
-                reply.send((self.config.flush_timeout, self.config.max_close_time))
-            }
-            _ => None,
-        }
+        let Query::Barrier(reply) = query else { return None };
+        reply.send((self.config.flush_timeout, self.config.max_close_time))
     }
 }

@@ -104,7 +104,7 @@ fn decompress(
 impl Protocol for Compress {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, ..Interests::default() };
-        Spec { id: Some(ProtId::COMPRESS), interests, ..Spec::new("COMPRESS") }
+        Spec { interests, ..Spec::jgroups(ProtId::COMPRESS) }
     }
 
     fn down(&mut self, m: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -167,7 +167,7 @@ impl Protocol for Compress {
                     cx.reject_peer(Rejection::SizeLimit, src, detail);
                     cx.drop_from_peer(DropReason::OverLimit, Some(src));
                 }
-                Err(error) => cx.drop_undecodable(error, cx.group().addresses.physical(src)),
+                Err(error) => cx.drop_undecodable(error, cx.address_of(src)),
             }
             result.is_ok()
         });

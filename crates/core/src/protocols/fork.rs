@@ -30,7 +30,7 @@ impl Fork {
 
 impl Protocol for Fork {
     fn spec(&self) -> Spec {
-        Spec { id: Some(ProtId::FORK), ..Spec::new("FORK") }
+        Spec::jgroups(ProtId::FORK)
     }
 
     /// Drops the RPCs of fork channels, which the handlers of the main channel would execute.
@@ -40,7 +40,7 @@ impl Protocol for Fork {
             let is_rpc =
                 fork_of(m).is_some() && m.headers.get(ProtId::REQUEST_CORRELATOR).is_some();
             if is_rpc {
-                let (now, from) = (cx.now, cx.group().addresses.physical(src));
+                let (now, from) = (cx.now, cx.address_of(src));
                 cx.foreign_traffic().absent_protocol(ProtId::REQUEST_CORRELATOR, now, from);
                 cx.drop_from_peer(DropReason::AbsentProtocol, Some(src));
             }

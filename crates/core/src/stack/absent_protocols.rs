@@ -52,7 +52,7 @@ impl AbsentProtocolFilter {
                 // The application misses nothing, so a later synchronous send must not fail.
                 cx.mark_consumed(Consumed::one(src, m.receipt));
             }
-            let (now, from) = (cx.now, cx.group().addresses.physical(src));
+            let (now, from) = (cx.now, cx.address_of(src));
             cx.foreign_traffic().absent_protocol(id, now, from);
             cx.drop_from_peer(DropReason::AbsentProtocol, Some(src));
             false

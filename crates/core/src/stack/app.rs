@@ -425,7 +425,7 @@ pub struct Backlog {
 }
 
 /// The outcome of a synchronous send.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncOutcome {
     /// The members that acknowledged.
     pub acknowledged: Vec<Uuid>,
@@ -446,9 +446,10 @@ pub struct SyncOutcome {
 }
 
 /// The reason why a wait for acknowledgements ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SyncEnd {
     /// No member is missing.
+    #[default]
     Complete,
     /// The wait timed out. The message is not withdrawn.
     TimedOut,

@@ -10,8 +10,8 @@ use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::token::Owner;
 use crate::{
     AckEvent, AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group,
-    GroupChange, Message, MessageRun, OpResult, Operation, Protocol, Query, Receipt, Reply, Rng,
-    SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
+    GroupChange, Message, MessageRun, Mutant, OpResult, Operation, Protocol, Query, Receipt, Reply,
+    Rng, SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,6 +20,8 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 /// A protocol's access to the rest of the stack while it runs.
+#[derive(derive_more::Debug)]
+#[debug("Cx {{ now: {now:?}, layer: {me} }}")]
 pub struct Cx<'a> {
     /// The time of the current input.
     pub now: Time,
@@ -28,12 +30,6 @@ pub struct Cx<'a> {
     pub(crate) below: &'a [Box<dyn Protocol>],
     pub(crate) above: &'a [Box<dyn Protocol>],
     pub(crate) inner: &'a mut Inner,
-}
-
-impl core::fmt::Debug for Cx<'_> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Cx").field("now", &self.now).field("layer", &self.me).finish()
-    }
 }
 
 impl Cx<'_> {
@@ -63,6 +59,11 @@ impl Cx<'_> {
     #[must_use]
     pub fn is_member(&self, m: Uuid) -> bool {
         self.inner.group.is_member(m)
+    }
+
+    /// Returns the transport address of `member`, if it is known.
+    pub fn address_of(&self, member: Uuid) -> Option<SocketAddr> {
+        self.inner.group.addresses.physical(member)
     }
 
     /// Stages a write to the group state. The next layer that runs sees it.
@@ -168,6 +169,28 @@ impl Cx<'_> {
         self.inner.timers.arm(self.me, key, at);
     }
 
+    /// Arms the timer `key` for `at`, unless it is already armed.
+    pub fn arm_if_idle(&mut self, key: TimerKey, at: Time) {
+        if self.armed(key).is_none() {
+            self.arm(key, at);
+        }
+    }
+
+    /// Arms the timer `key` for `at`, unless it already fires by then.
+    pub fn arm_by(&mut self, key: TimerKey, at: Time) {
+        if self.armed(key).is_none_or(|armed| at < armed) {
+            self.arm(key, at);
+        }
+    }
+
+    /// Arms the timer `key` if there is a `deadline`, and disarms it otherwise.
+    pub fn set_timer(&mut self, key: TimerKey, deadline: Option<Time>) {
+        match deadline {
+            Some(at) => self.arm(key, at),
+            None => self.disarm(key),
+        }
+    }
+
     /// Disarms a timer of this layer.
     pub fn disarm(&mut self, key: TimerKey) {
         self.inner.timers.disarm(self.me, key);
@@ -198,6 +221,14 @@ impl Cx<'_> {
             Owner::Layer(layer) => {
                 self.inner.out.push(Work::Sent(usize::from(layer), token.key, status));
             }
+        }
+    }
+
+    /// Resolves the token of a send, if it has one.
+    #[inline]
+    pub fn resolve_if_awaited(&mut self, token: Option<SendToken>, how: Result<(), SendRefusal>) {
+        if let Some(token) = token {
+            self.resolve(token, how);
         }
     }
 
@@ -260,21 +291,15 @@ impl Cx<'_> {
     }
 
     /// Returns whether the mutant `m` is enabled.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn mutant(&self, m: crate::stack::mutants::Mutant) -> bool {
-        self.inner.mutant == Some(m)
+    #[inline(always)]
+    pub(crate) fn mutant(&self, m: Mutant) -> bool {
+        cfg!(feature = "mutants") && self.inner.mutant == Some(m)
     }
 
     /// Creates the token with which an operation of the application is completed.
     pub fn app_token(&mut self, op: crate::OpId) -> SendToken {
         self.inner.tokens_made += 1;
         SendToken { owner: Owner::App, key: op.0, op: Some(op) }
-    }
-
-    /// Returns the record of foreign traffic for reading.
-    pub(crate) fn foreign_traffic_log(&self) -> &ForeignTrafficLog {
-        &self.inner.foreign_traffic
     }
 
     /// Reports consumed messages to the layers below this one.
@@ -286,9 +311,7 @@ impl Cx<'_> {
     /// credit.
     #[cold]
     pub fn discard(&mut self, msg: &mut Message, why: SendRefusal) {
-        if let Some(t) = msg.token.take() {
-            self.resolve(t, Err(why));
-        }
+        self.resolve_if_awaited(msg.token.take(), Err(why));
         if let Some(from) = msg.src.as_ref().and_then(crate::wire::Address::uuid) {
             self.mark_dropped(from, msg.receipt);
         }

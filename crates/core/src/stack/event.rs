@@ -20,26 +20,9 @@ pub enum Dir {
     Up,
 }
 
-/// Declares [`Event`] with one variant per group of events, and the conversions into it.
-macro_rules! event_groups {
-    ($($(#[$doc:meta])* $variant:ident($group:ident),)*) => {
-        /// A notification that travels layer by layer. Any layer may stop it.
-        #[derive(Clone, Debug)]
-        pub enum Event {
-            $($(#[$doc])* $variant($group),)*
-            /// An event of a protocol defined outside this crate.
-            Extension(AnyValue),
-        }
-
-        $(impl From<$group> for Event {
-            fn from(event: $group) -> Self {
-                Event::$variant(event)
-            }
-        })*
-    };
-}
-
-event_groups! {
+/// A notification that travels layer by layer. Any layer may stop it.
+#[derive(Clone, Debug, derive_more::From)]
+pub enum Event {
     /// Joining, leaving, views and merges.
     Membership(MembershipEvent),
     /// Finding members and their physical addresses.
@@ -56,6 +39,8 @@ event_groups! {
     Flow(FlowEvent),
     /// State transfer.
     State(StateEvent),
+    /// An event of a protocol defined outside this crate.
+    Extension(AnyValue),
 }
 
 /// Joining, leaving, views and merges.

@@ -41,18 +41,13 @@ pub enum Scope {
 }
 
 /// A condition that a layer's state violates.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{layer}: {description}")]
 pub struct BrokenInvariant {
     /// The name of the layer.
     pub layer: &'static str,
     /// A description of the violation.
     pub description: String,
-}
-
-impl fmt::Display for BrokenInvariant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.layer, self.description)
-    }
 }
 
 /// Collects the violations that [`Protocol::check_invariants`](crate::Protocol::check_invariants)

@@ -10,7 +10,6 @@ pub mod app;
 pub mod context;
 pub mod event;
 pub mod invariants;
-#[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod net;
 pub mod operation;
@@ -33,7 +32,7 @@ pub(crate) mod wire_ids;
 pub(crate) use run::{Loopback, Work};
 
 use crate::types::send;
-use crate::{Facility, MembershipEvent, MessageBatch, ServiceId};
+use crate::{Facility, MembershipEvent, MessageBatch, Mutant, ServiceId, Spec};
 use stall_clock::StallClock;
 
 use crate::stack::net::{NetEvent, NetOp};
@@ -130,8 +129,7 @@ pub(crate) struct Inner {
     pub(crate) tokens_resolved: u64,
     /// The number of credit grants that flow control has received.
     pub(crate) grants_received: u64,
-    #[cfg(feature = "mutants")]
-    pub(crate) mutant: Option<crate::stack::mutants::Mutant>,
+    pub(crate) mutant: Option<Mutant>,
 }
 
 impl core::fmt::Debug for Stack {
@@ -150,18 +148,13 @@ impl Stack {
     #[must_use]
     pub fn new(layers: Vec<Box<dyn Protocol>>, env: Env) -> Stack {
         assert!(!layers.is_empty() && layers.len() < 256, "a stack has 1 to 255 layers");
-        let info: Vec<LayerInfo> = layers
-            .iter()
-            .map(|l| {
-                let s = l.spec();
-                let mut header_ids = s.id.map(ProtIdSet::of).unwrap_or_default();
-                header_ids.add(s.interests.up_with.map(ProtIdSet::of).unwrap_or_default());
-                LayerInfo { name: s.name, id: s.id, interests: s.interests, header_ids }
-            })
-            .collect();
-        let (mut admission, mut services) = (layers.len() - 1, Vec::new());
+        let (mut admission, mut services, mut info) = (layers.len() - 1, Vec::new(), Vec::new());
         for (index, layer) in layers.iter().enumerate() {
-            for facility in layer.spec().provides {
+            let Spec { name, id, interests, provides, .. } = layer.spec();
+            let mut header_ids = id.map(ProtIdSet::of).unwrap_or_default();
+            header_ids.add(interests.up_with.map(ProtIdSet::of).unwrap_or_default());
+            info.push(LayerInfo { name, id, interests, header_ids });
+            for facility in provides {
                 match facility {
                     Facility::Admission => admission = index,
                     Facility::Service(id) => services.push((*id, index)),
@@ -202,7 +195,6 @@ impl Stack {
                 tokens_made: 0,
                 tokens_resolved: 0,
                 grants_received: 0,
-                #[cfg(feature = "mutants")]
                 mutant: None,
             },
             started: false,
@@ -214,24 +206,10 @@ impl Stack {
         self.wake(now);
         match cmd {
             Command::Connect { cluster } => self.connect(now, &cluster),
-            Command::Disconnect => {
-                self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
-            }
-            Command::ReportStability => {
-                self.push_event(Dir::Down, Event::Stability(crate::StabilityEvent::ReportNow))
-            }
+            Command::Disconnect => self.push_event(MembershipEvent::Disconnect),
+            Command::ReportStability => self.push_event(crate::StabilityEvent::ReportNow),
             Command::Consumed(list) => self.push_consumed(&list),
-            cmd @ (Command::Send(_)
-            | Command::Cancel(_)
-            | Command::FetchState(_)
-            | Command::Flush { .. }
-            | Command::Backlog(_)
-            | Command::AwaitDelivery(_)
-            | Command::ReaderWaits(_)
-            | Command::UsesRoutes
-            | Command::AnswerState(_)
-            | Command::TakeState(_)
-            | Command::Operation(_)) => self.enter_command(now, cmd),
+            cmd => self.enter_command(now, cmd),
         }
         self.run(now);
     }
@@ -307,15 +285,12 @@ impl Stack {
             self.inner.group.cluster_name = name;
             self.start_layers(now);
         }
-        self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
+        self.push_event(MembershipEvent::Connect);
     }
 
-    fn push_event(&mut self, dir: Dir, ev: Event) {
-        let from = match dir {
-            Dir::Down => self.layers.len(),
-            Dir::Up => 0,
-        };
-        self.work.push(Work::Event(from, dir, ev));
+    /// Queues an event that enters the stack at the top.
+    fn push_event(&mut self, event: impl Into<Event>) {
+        self.work.push(Work::Event(self.layers.len(), Dir::Down, event.into()));
     }
 
     /// Processes input from the network.
@@ -357,7 +332,7 @@ impl Stack {
                 !(input_left && info[layer].interests.deferrable_timers)
             });
             let Some((layer, key)) = due else { break };
-            self.work.push(Work::Timer(layer, key));
+            self.enter(now, layer, |p, cx| p.on_timer(key, cx));
             self.run(now);
         }
     }
@@ -384,7 +359,7 @@ impl Stack {
         let mut from = self.layers.len();
         while let Some(&routes::Hop { layer, .. }) = self.routes.end_turn.below(from).first() {
             from = layer;
-            self.enter_end_turn(now, layer);
+            self.enter(now, layer, |p, cx| p.end_turn(cx));
             if !self.work.is_empty() || !self.inner.loopback.is_empty() {
                 self.run(now);
             }
@@ -485,7 +460,7 @@ impl Stack {
 
     /// Enables a deliberate bug, for mutation testing.
     #[cfg(feature = "mutants")]
-    pub fn enable_mutant(&mut self, m: crate::stack::mutants::Mutant) {
+    pub fn enable_mutant(&mut self, m: Mutant) {
         self.inner.mutant = Some(m);
     }
 

@@ -1,13 +1,14 @@
 //! Deliberate protocol bugs for mutation testing. The simulator enables one by name
-//! (`Stack::enable_mutant`), and one of its invariant checks must detect it. Compiled only with the
-//! `mutants` feature.
+//! (`Stack::enable_mutant`), and one of its invariant checks must detect it. Without the `mutants`
+//! feature, `Cx::mutant` is the constant `false`, so the compiler removes them.
 
 use crate::Cx;
 use crate::wire::SeqnoPair;
 
 /// A plausible protocol bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
 #[non_exhaustive]
+#[strum(serialize_all = "kebab-case")]
 pub enum Mutant {
     /// MFC and UFC grant twice the consumed bytes, so receivers are overrun.
     CreditsGrantedTwice,
@@ -67,75 +68,6 @@ pub enum Mutant {
     StableNotResumed,
     /// Discovery addresses its request for a member to whichever process is at that address.
     DiscoveryUnscoped,
-}
-
-impl Mutant {
-    /// All mutants.
-    pub const ALL: [Mutant; 25] = [
-        Mutant::CreditsGrantedTwice,
-        Mutant::WindowPurgedTooEarly,
-        Mutant::ViewSkipped,
-        Mutant::DeltaOnWrongBase,
-        Mutant::TailsNotRepaired,
-        Mutant::ReportsNotAwaited,
-        Mutant::ReplacedViewInstalled,
-        Mutant::NotHeldBackForView,
-        Mutant::SurvivorsNotAsked,
-        Mutant::SilentMergedIn,
-        Mutant::MergeDigestTooHigh,
-        Mutant::MergeDigestTooLow,
-        Mutant::StateCutTooLate,
-        Mutant::SuspicionKept,
-        Mutant::SuspicionUnverified,
-        Mutant::ForwardedOnce,
-        Mutant::EverybodyOrders,
-        Mutant::MergedTargetsAwaited,
-        Mutant::ErrorCountsAsValue,
-        Mutant::SubsetIsMulticast,
-        Mutant::FragmentsNotRepeated,
-        Mutant::AckCoversOnePath,
-        Mutant::TailNotConfirmed,
-        Mutant::StableNotResumed,
-        Mutant::DiscoveryUnscoped,
-    ];
-
-    /// Returns the name used on command lines.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Mutant::CreditsGrantedTwice => "credits-granted-twice",
-            Mutant::WindowPurgedTooEarly => "window-purged-too-early",
-            Mutant::ViewSkipped => "view-skipped",
-            Mutant::DeltaOnWrongBase => "delta-on-wrong-base",
-            Mutant::TailsNotRepaired => "tails-not-repaired",
-            Mutant::ReportsNotAwaited => "reports-not-awaited",
-            Mutant::ReplacedViewInstalled => "replaced-view-installed",
-            Mutant::NotHeldBackForView => "not-held-back-for-view",
-            Mutant::SurvivorsNotAsked => "survivors-not-asked",
-            Mutant::SilentMergedIn => "silent-merged-in",
-            Mutant::MergeDigestTooHigh => "merge-digest-too-high",
-            Mutant::MergeDigestTooLow => "merge-digest-too-low",
-            Mutant::StateCutTooLate => "state-cut-too-late",
-            Mutant::SuspicionKept => "suspicion-kept",
-            Mutant::SuspicionUnverified => "suspicion-unverified",
-            Mutant::ForwardedOnce => "forwarded-once",
-            Mutant::EverybodyOrders => "everybody-orders",
-            Mutant::MergedTargetsAwaited => "merged-targets-awaited",
-            Mutant::ErrorCountsAsValue => "error-counts-as-value",
-            Mutant::SubsetIsMulticast => "subset-is-multicast",
-            Mutant::FragmentsNotRepeated => "fragments-not-repeated",
-            Mutant::AckCoversOnePath => "ack-covers-one-path",
-            Mutant::TailNotConfirmed => "tail-not-confirmed",
-            Mutant::StableNotResumed => "stable-not-resumed",
-            Mutant::DiscoveryUnscoped => "discovery-unscoped",
-        }
-    }
-
-    /// Returns the mutant with this name.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Mutant> {
-        Mutant::ALL.into_iter().find(|m| m.name() == name)
-    }
 }
 
 /// Returns a member's entry in a merge digest, as distorted by the enabled mutant.

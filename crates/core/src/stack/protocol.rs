@@ -123,6 +123,11 @@ impl Spec {
         let interests = Interests::default();
         Self { name, id: None, interests, provides: &[], needs_below: &[], needs_above: &[] }
     }
+
+    /// Describes a layer that has the header and the name of the JGroups protocol `id`.
+    pub(crate) fn jgroups(id: ProtId) -> Self {
+        Self { id: Some(id), ..Self::new(id.name().unwrap_or_default()) }
+    }
 }
 
 /// One *layer* of a stack: a protocol's state machine, between the layers above and below it.

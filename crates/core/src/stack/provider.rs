@@ -13,14 +13,8 @@ pub type ProviderError = alloc::boxed::Box<dyn core::error::Error + Send + Sync>
 
 /// The [`ProviderError`] for a name that has no records, with its message. The name server has
 /// answered, so unlike other errors it counts as an empty result.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
 pub struct UnknownName(pub String);
-
-impl core::fmt::Display for UnknownName {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl core::error::Error for UnknownName {}
 

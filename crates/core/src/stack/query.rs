@@ -23,6 +23,8 @@ use core::cell::Cell;
 use core::time::Duration;
 
 /// The slot in which a layer stores its reply to a [`Query`].
+#[derive(derive_more::Debug)]
+#[debug("Reply")]
 pub struct Reply<T>(Cell<Option<T>>);
 
 /// Proof that a layer has filled a [`Reply`].
@@ -46,12 +48,6 @@ impl<T> Reply<T> {
         let reply = Self(Cell::new(None));
         offer(&query(&reply))?;
         reply.0.into_inner()
-    }
-}
-
-impl<T> core::fmt::Debug for Reply<T> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("Reply")
     }
 }
 

@@ -15,7 +15,7 @@ use crate::types::message_run;
 use crate::wire::ProtId;
 use crate::{
     AppEvent, Batch, Command, Consumed, Cx, Dir, Event, Flow, MembershipEvent, Message,
-    MessageBatch, MessageList, MessageRun, Operation, RunFlow, SendRefusal, Time, TimerKey, Trace,
+    MessageBatch, MessageList, MessageRun, Operation, RunFlow, SendRefusal, Time, Trace,
 };
 use alloc::boxed::Box;
 
@@ -39,11 +39,8 @@ pub(crate) enum Work {
     Consumed(usize, Consumed),
     /// The key and result of a resolved send token, for the layer that owns it.
     Sent(usize, u64, Result<(), SendRefusal>),
-    Timer(usize, TimerKey),
     /// The destination and one payload of a run that the admission layer has split.
     Send(Option<crate::Uuid>, bytes::Bytes),
-    Start(usize),
-    Stop(usize),
 }
 
 /// The maximum number of steps for one input. Exceeding it indicates a bug: a loop between layers.
@@ -54,7 +51,7 @@ const STEP_BUDGET: u32 = 64_000_000;
 impl Stack {
     pub(super) fn start_layers(&mut self, now: Time) {
         for i in 0..self.layers.len() {
-            self.work.push(Work::Start(i));
+            self.enter(now, i, |p, cx| p.start(cx));
             self.run(now);
         }
     }
@@ -65,7 +62,7 @@ impl Stack {
             return;
         }
         for i in (0..self.layers.len()).rev() {
-            self.work.push(Work::Stop(i));
+            self.enter(now, i, |p, cx| p.stop(cx));
             self.run(now);
         }
         self.inner.timers.clear();
@@ -116,10 +113,7 @@ impl Stack {
             Work::Sent(layer, key, result) => {
                 self.enter(now, layer, |p, cx| p.on_sent(key, result, cx))
             }
-            Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
             Work::Send(dest, payload) => self.enter_send(now, dest, payload),
-            Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
-            Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
         }
     }
 
@@ -133,10 +127,6 @@ impl Stack {
         self.enter_command(now, Command::Send(message_run::send_of(dest, payload)));
     }
 
-    pub(super) fn enter_end_turn(&mut self, now: Time, layer: usize) {
-        self.enter(now, layer, |p, cx| p.end_turn(cx));
-    }
-
     #[inline(always)] // Saves a copy of the event.
     pub(super) fn enter_net(&mut self, now: Time, ev: NetEvent) {
         self.enter(now, self.net_layer(&ev), |p, cx| p.on_net(ev, cx));
@@ -145,22 +135,16 @@ impl Stack {
     /// Returns the layer that owns an event: the one with its protocol id, or else the transport.
     fn net_layer(&self, ev: &NetEvent) -> usize {
         let owner = match ev {
-            NetEvent::Frame { .. }
-            | NetEvent::Run { .. }
-            | NetEvent::Foreign { .. }
-            | NetEvent::Undecodable { .. }
-            | NetEvent::ConnectionLost(_)
-            | NetEvent::ConnectionOpened(_)
-            | NetEvent::ConnectionRefused(_) => return 0,
             NetEvent::Discovery(_) => ProtId::MPING,
             NetEvent::Stream(owner, _) | NetEvent::Lookup(owner, _) => *owner,
+            _ => return 0,
         };
         self.info.iter().position(|i| i.id == Some(owner)).unwrap_or(0)
     }
 
     /// Runs `f` on a layer, then queues what it emitted.
     #[inline(always)]
-    fn enter(
+    pub(super) fn enter(
         &mut self,
         now: Time,
         layer: usize,

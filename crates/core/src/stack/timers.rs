@@ -128,18 +128,6 @@ impl Timers {
         all.into_iter().map(|((at, _), (layer, key))| (*at, *layer, *key))
     }
 
-    /// Returns the number of armed timers.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.recent.len() + self.due.len()
-    }
-
-    /// Returns whether no timer is armed.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Disarms all timers.
     pub fn clear(&mut self) {
         *self = Self { next: self.next, ..Self::default() };
@@ -200,7 +188,7 @@ mod tests {
         t.arm(0, TimerKey(1), Time(30));
         assert_eq!(t.next_deadline(), Some(Time(30)));
         t.disarm(0, TimerKey(1));
-        assert!(t.is_empty());
+        assert_eq!(t.in_order().count(), 0);
     }
 
     #[test]

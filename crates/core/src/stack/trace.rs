@@ -7,6 +7,7 @@ use crate::{Evidence, Pool, Uuid, ViewId};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
+use strum::{IntoStaticStr, VariantArray};
 
 /// An observable action of a stack.
 #[derive(Clone, Debug, PartialEq)]
@@ -287,8 +288,9 @@ pub struct Admitted {
 }
 
 /// The reason why network traffic was dropped. Each reason has a counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantArray)]
 #[non_exhaustive]
+#[strum(serialize_all = "snake_case")]
 pub enum DropReason {
     /// The bytes could not be decoded.
     Undecodable,
@@ -326,48 +328,14 @@ pub enum DropReason {
 
 impl DropReason {
     /// The number of reasons.
-    pub const COUNT: usize = DropReason::AbsentProtocol as usize + 1;
+    pub const COUNT: usize = Self::ALL.len();
 
     /// All reasons.
-    pub const ALL: [DropReason; DropReason::COUNT] = [
-        DropReason::Undecodable,
-        DropReason::WrongVersion,
-        DropReason::WrongCluster,
-        DropReason::NotForUs,
-        DropReason::OwnMulticast,
-        DropReason::BadSender,
-        DropReason::NotAMember,
-        DropReason::Duplicate,
-        DropReason::BelowWindow,
-        DropReason::OverLimit,
-        DropReason::Stale,
-        DropReason::Malformed,
-        DropReason::NotConnected,
-        DropReason::Injected,
-        DropReason::NoAddress,
-        DropReason::AbsentProtocol,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name used in counters.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            DropReason::Undecodable => "undecodable",
-            DropReason::WrongVersion => "wrong_version",
-            DropReason::WrongCluster => "wrong_cluster",
-            DropReason::NotForUs => "not_for_us",
-            DropReason::OwnMulticast => "own_multicast",
-            DropReason::BadSender => "bad_sender",
-            DropReason::NotAMember => "not_a_member",
-            DropReason::Duplicate => "duplicate",
-            DropReason::BelowWindow => "below_window",
-            DropReason::OverLimit => "over_limit",
-            DropReason::Stale => "stale",
-            DropReason::Malformed => "malformed",
-            DropReason::NotConnected => "not_connected",
-            DropReason::Injected => "injected",
-            DropReason::NoAddress => "no_address",
-            DropReason::AbsentProtocol => "absent_protocol",
-        }
+        self.into()
     }
 }

@@ -5,6 +5,8 @@ use core::any::Any;
 use core::fmt;
 
 /// A value of any type that can be cloned, compared and printed.
+#[derive(derive_more::Debug)]
+#[debug("{_0:?}")]
 pub struct AnyValue(Box<dyn Erased>);
 
 /// The types that an [`AnyValue`] can hold.
@@ -60,12 +62,6 @@ impl PartialEq for AnyValue {
 }
 
 impl Eq for AnyValue {}
-
-impl fmt::Debug for AnyValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 #[cfg(test)]
 mod tests {

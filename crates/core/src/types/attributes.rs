@@ -39,6 +39,13 @@ pub enum AttrError {
     },
 }
 
+impl AttrError {
+    /// Returns the error for an attribute `name` that is not among the `known` ones.
+    pub fn unknown(name: &str, known: &[AttrInfo]) -> Self {
+        Self::Unknown { name: name.into(), nearest: nearest(name, known.iter().map(|a| a.name)) }
+    }
+}
+
 impl fmt::Display for AttrError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -120,11 +127,7 @@ impl AttrValue for Duration {
 impl AttrValue for bool {
     const KIND: &'static str = "true or false";
     fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "true" => Some(true),
-            "false" => Some(false),
-            _ => None,
-        }
+        text.trim().to_ascii_lowercase().parse().ok()
     }
     fn show(&self) -> String {
         self.to_string()
@@ -141,19 +144,22 @@ impl AttrValue for String {
     }
 }
 
+/// Implements [`AttrValue`] through `FromStr` and `Display`.
 macro_rules! plain_values {
     ($($t:ty => $kind:literal),* $(,)?) => {$(
-        impl AttrValue for $t {
+        impl $crate::types::attributes::AttrValue for $t {
             const KIND: &'static str = $kind;
             fn parse(text: &str) -> Option<Self> {
                 text.trim().parse().ok()
             }
-            fn show(&self) -> String {
-                self.to_string()
+            fn show(&self) -> alloc::string::String {
+                alloc::string::ToString::to_string(self)
             }
         }
     )*};
 }
+
+pub(crate) use plain_values;
 
 plain_values! {
     u16 => "a number from 0 to 65535",
@@ -280,13 +286,7 @@ macro_rules! attributes {
                             })?;
                         Ok(())
                     })*
-                    _ => Err($crate::types::attributes::AttrError::Unknown {
-                        name: name.into(),
-                        nearest: $crate::types::attributes::nearest(
-                            name,
-                            [$($crate::attributes!(@name $field $($alias)?)),*].into_iter(),
-                        ),
-                    }),
+                    _ => Err($crate::types::attributes::AttrError::unknown(name, self.list())),
                 }
             }
         }

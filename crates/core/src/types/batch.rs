@@ -144,6 +144,12 @@ impl Batch {
         self.header_ids
     }
 
+    /// Returns whether a message may have a header or an extension of the protocol `id`.
+    #[inline]
+    pub(crate) fn may_have(&self, id: ProtId) -> bool {
+        self.header_ids.intersects(ProtIdSet::of(id))
+    }
+
     /// Keeps only the messages for which `keep` returns `true`. Upper layers never see the others,
     /// so the caller must return their credit, as [`Cx::retain`](crate::Cx::retain) does.
     pub(crate) fn retain(&mut self, keep: impl FnMut(&mut Message) -> bool) {
@@ -160,20 +166,6 @@ impl Batch {
     pub fn replace(&mut self, messages: Vec<Message>) {
         self.messages = messages;
         self.recompute_header_ids();
-    }
-
-    /// Removes and returns the message at `i`. Deliver it later or pass it to
-    /// [`Cx::discard`](crate::Cx::discard); otherwise its sender never regains the credit.
-    pub fn take(&mut self, i: usize) -> Message {
-        self.messages.remove(i)
-    }
-
-    /// Moves the messages from index `i` on into a new batch of the same class.
-    pub fn split_off(&mut self, i: usize) -> Batch {
-        let mut tail = self.like();
-        tail.messages = self.messages.split_off(i);
-        tail.header_ids = self.header_ids;
-        tail
     }
 
     /// Returns the number of messages.

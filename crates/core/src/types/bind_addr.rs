@@ -3,7 +3,6 @@
 
 use crate::types::attributes::AttrValue;
 use alloc::string::{String, ToString};
-use core::fmt;
 use core::net::IpAddr;
 
 /// The value of JGroups' `bind_addr`.
@@ -11,7 +10,7 @@ use core::net::IpAddr;
 /// It is an IP address, an interface or host name, one of `GLOBAL`, `SITE_LOCAL`, `LINK_LOCAL`,
 /// `NON_LOOPBACK` and `LOOPBACK`, a pattern such as `match-interface:eth.*`, or a comma-separated
 /// list of these. In a list, the first match wins.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub struct BindAddr(String);
 
 impl BindAddr {
@@ -31,12 +30,6 @@ impl BindAddr {
 impl From<IpAddr> for BindAddr {
     fn from(ip: IpAddr) -> Self {
         BindAddr(ip.to_string())
-    }
-}
-
-impl fmt::Display for BindAddr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -4,16 +4,17 @@ use super::attributes::AttrValue;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 use core::str::FromStr;
 
 /// A host and a port. Parses from `host:port` and from JGroups' `host[port]`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display, derive_more::From)]
 pub enum Endpoint {
     /// An IP address and a port.
+    #[from]
     Addr(SocketAddr),
     /// A host name and a port. The name is resolved again at each discovery.
+    #[display("{_0}:{_1}")]
     Name(String, u16),
 }
 
@@ -53,12 +54,6 @@ impl Endpoint {
     }
 }
 
-impl From<SocketAddr> for Endpoint {
-    fn from(addr: SocketAddr) -> Self {
-        Endpoint::Addr(addr)
-    }
-}
-
 impl FromStr for Endpoint {
     type Err = String;
 
@@ -81,15 +76,6 @@ impl FromStr for Endpoint {
             Ok(Endpoint::Name(host.into(), port))
         } else {
             Err(format!("{host:?} is neither an IP address nor a host name"))
-        }
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Endpoint::Addr(addr) => addr.fmt(f),
-            Endpoint::Name(host, port) => write!(f, "{host}:{port}"),
         }
     }
 }

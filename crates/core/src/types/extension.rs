@@ -42,11 +42,7 @@ impl Extension {
                 let entries = Some(a.entries.iter().map(entry).collect());
                 Some(Self { flags: a.base.flags, entries })
             }
-            Address::Uuid(_)
-            | Address::Ip(_)
-            | Address::Site(_)
-            | Address::SiteMaster(_)
-            | Address::Millis(_) => None,
+            _ => None,
         }
     }
 

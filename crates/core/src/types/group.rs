@@ -4,7 +4,6 @@
 //! next layer runs, so the state never changes during a call.
 
 use crate::types::extension::Extension;
-use crate::wire::IpAddress;
 use crate::{Uuid, View, ViewChange};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -233,13 +232,6 @@ impl AddressBook {
     /// Returns all entries that have a physical address.
     pub fn known(&self) -> impl Iterator<Item = (Uuid, SocketAddr)> + '_ {
         self.entries.iter().filter_map(|(m, e)| Some((*m, e.physical?)))
-    }
-
-    /// Returns the member with the physical address `at`.
-    #[must_use]
-    pub fn at(&self, at: IpAddress) -> Option<Uuid> {
-        let at = at.socket_addr()?;
-        self.known().find(|(_, a)| *a == at).map(|(m, _)| m)
     }
 
     fn learn(

@@ -4,18 +4,21 @@
 use crate::types::send::SyncRequest;
 use crate::types::token::{Receipt, SendToken};
 use crate::wire::header::{CorrelatorKind, NakAckHeader};
+use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{Header, ProtId};
 use crate::{Uuid, wire};
 use alloc::boxed::Box;
-use core::ops::{Deref, DerefMut};
+use derive_more::{Deref, DerefMut};
 
 /// A [`wire::Message`] with local metadata: its send token and acknowledgement request (going
 /// down), or its flow-control receipt (going up).
 ///
 /// A clone has no token, request, receipt or total-order position.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deref, DerefMut)]
 pub struct Message {
     /// The part that is sent over the network.
+    #[deref]
+    #[deref_mut]
     pub wire: wire::Message,
     /// Going down: the token to resolve when the message is admitted or refused.
     pub token: Option<SendToken>,
@@ -85,19 +88,6 @@ impl From<wire::Message> for Message {
     }
 }
 
-impl Deref for Message {
-    type Target = wire::Message;
-    fn deref(&self) -> &wire::Message {
-        &self.wire
-    }
-}
-
-impl DerefMut for Message {
-    fn deref_mut(&mut self) -> &mut wire::Message {
-        &mut self.wire
-    }
-}
-
 /// The protocols that assign sequence numbers to multicasts.
 pub(crate) const RELIABLE_MULTICAST_IDS: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
 
@@ -125,21 +115,18 @@ pub(crate) fn is_rpc_request(m: &Message) -> bool {
 /// responds to it once the sender's earlier messages have arrived, and does not pass it up.
 #[must_use]
 pub fn receipt_request_header() -> Header {
-    Header::Gms(
-        wire::header::GmsHeader {
-            kind: wire::header::GmsKind::GetDigestReq,
-            member: None,
-            merge_id: None,
-            merge_rejected: false,
-        }
-        .into(),
-    )
+    Header::Gms(gms_header(GmsKind::GetDigestReq).into())
+}
+
+/// Returns a GMS header that has only a kind.
+pub(crate) fn gms_header(kind: GmsKind) -> GmsHeader {
+    GmsHeader { kind, member: None, merge_id: None, merge_rejected: false }
 }
 
 /// Returns whether `m` is a [receipt request](receipt_request_header) of the application or of GMS.
 pub(crate) fn has_receipt_request_header(m: &wire::Message) -> bool {
     matches!(m.headers.get(ProtId::GMS), Some(Header::Gms(h))
-        if h.kind == wire::header::GmsKind::GetDigestReq && h.merge_id.is_none())
+        if h.kind == GmsKind::GetDigestReq && h.merge_id.is_none())
 }
 
 /// Returns whether `m` is a [receipt request](receipt_request_header) of the application.

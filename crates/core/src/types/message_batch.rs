@@ -34,11 +34,7 @@ impl MessageList {
     pub fn consumed(&self) -> Vec<Consumed> {
         let mut out: Vec<Consumed> = Vec::new();
         for m in &self.messages {
-            let one = Consumed::one(self.from, m.receipt);
-            let absorbed = out.last_mut().is_some_and(|last| last.absorb(&one));
-            if !absorbed {
-                out.push(one);
-            }
+            Consumed::one(self.from, m.receipt).add_to(&mut out);
         }
         out
     }

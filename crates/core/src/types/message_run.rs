@@ -17,7 +17,7 @@ use bytes::Bytes;
 /// sequence numbers, and differ in nothing else. No payload is empty.
 ///
 /// Only *plain* sends can join a run: those without flags, headers or send options.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct MessageRun {
     /// The sender.
     pub src: Uuid,
@@ -38,9 +38,10 @@ pub struct MessageRun {
 }
 
 /// The position of a run in total order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// The run is unordered, or not ordered yet.
+    #[default]
     None,
     /// Below SEQUENCER: the sender is the sequencer, and every payload is a [`wire::Wrapped`]
     /// multicast.
@@ -109,15 +110,7 @@ impl MessageRun {
     /// Creates an outgoing run of multicasts.
     #[must_use]
     pub fn sent(src: Uuid, payloads: Payloads) -> Self {
-        Self {
-            src,
-            dest: None,
-            numbers: None,
-            payloads,
-            account: Account::default(),
-            order: Order::None,
-            serial: 0,
-        }
+        Self { src, payloads, ..Self::default() }
     }
 
     /// Creates an outgoing run to `dest`, or to all members.

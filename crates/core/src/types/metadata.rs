@@ -5,7 +5,6 @@
 use super::extension::entry_size;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
-use core::fmt;
 
 /// The prefix of the keys that rgroups uses itself.
 pub const RESERVED_PREFIX: &str = "rgroups.";
@@ -59,36 +58,24 @@ impl Metadata {
 }
 
 /// The reason why a metadata entry is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum MetadataError {
     /// The key starts with `rgroups.`.
+    #[display("keys that start with {RESERVED_PREFIX:?} are reserved")]
     ReservedKey,
     /// The key is empty or longer than 255 bytes. Contains its length in bytes.
+    #[display("the key has {_0} bytes, expected 1 to {}", Metadata::MAX_FIELD_BYTES)]
     KeyLength(usize),
     /// The value is longer than 255 bytes. Contains its length in bytes.
+    #[display("the value has {_0} bytes, expected at most {}", Metadata::MAX_FIELD_BYTES)]
     ValueLength(usize),
     /// The member already has 16 other entries.
+    #[display("a member can have at most {} entries", Metadata::MAX_ENTRIES)]
     TooManyEntries,
     /// The member's entries would exceed 1,024 bytes. Contains their size in bytes.
+    #[display("the entries total {_0} bytes, expected at most {}", Metadata::MAX_BYTES)]
     TooLarge(usize),
-}
-
-impl fmt::Display for MetadataError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let max = Metadata::MAX_FIELD_BYTES;
-        match self {
-            Self::ReservedKey => write!(f, "keys that start with {RESERVED_PREFIX:?} are reserved"),
-            Self::KeyLength(n) => write!(f, "the key has {n} bytes, expected 1 to {max}"),
-            Self::ValueLength(n) => write!(f, "the value has {n} bytes, expected at most {max}"),
-            Self::TooManyEntries => {
-                write!(f, "a member can have at most {} entries", Metadata::MAX_ENTRIES)
-            }
-            Self::TooLarge(n) => {
-                write!(f, "the entries total {n} bytes, expected at most {}", Metadata::MAX_BYTES)
-            }
-        }
-    }
 }
 
 impl core::error::Error for MetadataError {}

@@ -1,8 +1,11 @@
 //! The reasons for which security and resource limits reject the traffic of a peer.
 
+use strum::{IntoStaticStr, VariantArray};
+
 /// The reason for rejecting a datagram, a connection or a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
 #[non_exhaustive]
+#[strum(serialize_all = "snake_case")]
 pub enum Rejection {
     /// The peer sends plain text, but this member requires encryption.
     PlainText,
@@ -35,36 +38,10 @@ pub enum Rejection {
 
 impl Rejection {
     /// All reasons.
-    pub const ALL: [Rejection; 12] = [
-        Rejection::PlainText,
-        Rejection::Encrypted,
-        Rejection::WrongKey,
-        Rejection::Forged,
-        Rejection::Replayed,
-        Rejection::Handshake,
-        Rejection::Unauthorized,
-        Rejection::GroupKeyMissing,
-        Rejection::NonMemberLimit,
-        Rejection::SizeLimit,
-        Rejection::Throttled,
-        Rejection::UnconfirmedSource,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name of the metric that counts this reason.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Rejection::PlainText => "plain_text",
-            Rejection::Encrypted => "encrypted",
-            Rejection::WrongKey => "wrong_key",
-            Rejection::Forged => "forged",
-            Rejection::Replayed => "replayed",
-            Rejection::Handshake => "handshake",
-            Rejection::Unauthorized => "unauthorized",
-            Rejection::GroupKeyMissing => "group_key_missing",
-            Rejection::NonMemberLimit => "non_member_limit",
-            Rejection::SizeLimit => "size_limit",
-            Rejection::Throttled => "throttled",
-            Rejection::UnconfirmedSource => "unconfirmed_source",
-        }
+        self.into()
     }
 }

@@ -2,11 +2,11 @@
 
 use super::attributes::AttrValue;
 use alloc::string::String;
-use core::fmt;
 use secrecy::{ExposeSecret as _, SecretString};
 
 /// A string that has no `Display`, is redacted by `Debug`, and is zeroed when it is dropped.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("(secret)")]
 pub struct Secret(SecretString);
 
 impl Secret {
@@ -31,12 +31,6 @@ impl PartialEq for Secret {
 }
 
 impl Eq for Secret {}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
-    }
-}
 
 impl AttrValue for Secret {
     const KIND: &'static str = "a secret text";

@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::hash::Hasher;
 
 /// The capability bit that marks version 1 of the signature: the bits of [`BUILT_IN`] are valid.
 pub const SIGNED: u32 = 1 << 10;
@@ -60,11 +61,17 @@ pub(crate) fn with_cluster(extension: Option<Extension>, cluster: &str) -> Optio
     let fits = |(at, c): &(usize, char)| at + c.len_utf8() <= MAX_CLUSTER_BYTES;
     let mut value: String = cluster.char_indices().take_while(fits).map(|(_, c)| c).collect();
     if value.len() < cluster.len() {
-        let fnv1a = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        value += &format!("...{:016x}", cluster.bytes().fold(0xcbf2_9ce4_8422_2325, fnv1a));
+        value += &format!("...{:016x}", fnv1a(cluster.as_bytes()));
     }
     let entries = extension.iter().flat_map(Extension::text_entries);
     Extension::of(entries.chain([(CLUSTER_KEY, value.as_str())]))
+}
+
+/// Returns the 64-bit FNV-1a hash of `bytes`, which is the same on every platform.
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 /// A member and the extension of its address.

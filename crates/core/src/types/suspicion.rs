@@ -1,7 +1,6 @@
 //! Suspicions raised by failure detection, and the evidence for them.
 
 use crate::Uuid;
-use core::fmt;
 use core::time::Duration;
 
 /// A suspicion that a member has failed.
@@ -16,44 +15,35 @@ pub struct Suspicion {
 }
 
 /// The evidence on which a member is suspected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum Evidence {
     /// Nothing was received from the member for this long, which exceeds the timeout of FD_ALL3.
+    #[display("no heartbeat for {:.1} s", _0.as_secs_f64())]
     Silence(Duration),
     /// The connection on which FD_SOCK2 monitors the member broke.
+    #[display("its monitor connection broke")]
     ConnectionClosed,
     /// The transport's connection to the member broke (`TCP.enable_suspect_events`).
+    #[display("its connection broke")]
     TransportClosed,
     /// No process, or a different one, listens on the member's FD_SOCK2 port.
+    #[display("it is not listening on its monitor port")]
     NotListening,
     /// Messages are waiting for the member, and it grants no credit.
+    #[display("it grants no credit")]
     NoCredit,
     /// Another member reported the suspicion, based on its FD_SOCK2 or its flow control. The
     /// message format has no field for the evidence.
+    #[display("reported by another member")]
     ReportedByPeer,
     /// The member blocks a synchronous view change.
+    #[display("it blocks a synchronous view change")]
     BlocksView,
     /// The member and one other cannot exchange packets, although both reach the rest of the group.
+    #[display("its link to another member has failed")]
     LinkFailed,
     /// The group has continued in a newer view without this member, and no merge has succeeded.
+    #[display("the group has excluded this member and cannot merge with it")]
     NewerView,
-}
-
-impl fmt::Display for Evidence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Evidence::Silence(time) => write!(f, "no heartbeat for {:.1} s", time.as_secs_f64()),
-            Evidence::ConnectionClosed => f.write_str("its monitor connection broke"),
-            Evidence::TransportClosed => f.write_str("its connection broke"),
-            Evidence::NotListening => f.write_str("it is not listening on its monitor port"),
-            Evidence::NoCredit => f.write_str("it grants no credit"),
-            Evidence::ReportedByPeer => f.write_str("reported by another member"),
-            Evidence::LinkFailed => f.write_str("its link to another member has failed"),
-            Evidence::NewerView => {
-                f.write_str("the group has excluded this member and cannot merge with it")
-            }
-            Evidence::BlocksView => f.write_str("it blocks a synchronous view change"),
-        }
-    }
 }

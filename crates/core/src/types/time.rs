@@ -1,12 +1,14 @@
 //! Monotonic time. The driver chooses the origin; the simulator starts at zero. This crate never
 //! uses wall-clock time.
 
-use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
 /// Nanoseconds since an origin that the driver chose.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
+#[display("{}.{:06}s", _0 / 1_000_000_000, _0 / 1_000 % 1_000_000)]
 pub struct Time(pub u64);
 
 impl Time {
@@ -37,11 +39,5 @@ impl Sub<Time> for Time {
     type Output = Duration;
     fn sub(self, earlier: Time) -> Duration {
         self.since(earlier)
-    }
-}
-
-impl fmt::Display for Time {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}s", self.0 / 1_000_000_000, self.0 / 1_000 % 1_000_000)
     }
 }

@@ -177,4 +177,12 @@ impl Consumed {
         self.messages += other.messages;
         true
     }
+
+    /// Adds this consumption to the last entry of `list` if possible, or else appends it.
+    #[inline]
+    pub(crate) fn add_to(self, list: &mut Vec<Consumed>) {
+        if !list.last_mut().is_some_and(|last| last.absorb(&self)) {
+            list.push(self);
+        }
+    }
 }

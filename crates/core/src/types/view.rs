@@ -12,7 +12,8 @@ use core::fmt;
 ///
 /// Ids are ordered by number, then by creator (JGroups `ViewId.compareTo`). Only the number decides
 /// whether a view is newer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("[{creator}|{id}]")]
 pub struct ViewId {
     /// The view number.
     pub id: u64,
@@ -98,13 +99,6 @@ impl View {
     #[must_use]
     pub fn rank(&self, m: Uuid) -> Option<usize> {
         self.members.iter().position(|x| *x == m)
-    }
-
-    /// Returns whether this view merges `a` and `b` from different views. If so, neither will
-    /// receive the messages that the other sent before the merge.
-    #[must_use]
-    pub fn merges_from_different_views(&self, a: Uuid, b: Uuid) -> bool {
-        !self.from_same_view(a, b)
     }
 
     /// Returns the view's *origin*: the latest merged view among it and its ancestors, or else the
@@ -209,12 +203,6 @@ impl From<ViewId> for ViewRef {
     }
 }
 
-impl fmt::Display for ViewId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{}|{}]", self.creator, self.id)
-    }
-}
-
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_merge() {
@@ -246,9 +234,6 @@ mod tests {
         assert!(same.from_same_view(id(1), id(2)) && same.from_same_view(id(1), id(3)));
         let other = merged(&[subgroup(5, &[1, 2]), subgroup(6, &[3])]);
         assert!(other.from_same_view(id(1), id(2)) && !other.from_same_view(id(1), id(3)));
-        assert!(
-            other.merges_from_different_views(id(1), id(3))
-                && !same.merges_from_different_views(id(1), id(3))
-        );
+        assert!(!other.from_same_view(id(1), id(3)) && same.from_same_view(id(1), id(3)));
     }
 }

@@ -2,15 +2,15 @@
 
 use crate::{Uuid, View};
 use alloc::sync::Arc;
-use core::ops::Deref;
 
 /// A view, with GMS's classification of the peers. It dereferences to the view.
 ///
 /// Layers use [`ViewChange::peer`] to decide what happens to their state for a peer. They do not
 /// interpret subgroups or view numbers themselves.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Deref)]
 pub struct ViewChange {
     /// The new view.
+    #[deref]
     pub view: Arc<View>,
     /// The view that it replaces at this member, or `None` for the first one.
     pub previous: Option<Arc<View>>,
@@ -75,13 +75,5 @@ impl ViewChange {
     #[must_use]
     pub fn keeps(&self, member: Uuid) -> bool {
         self.view.contains(member) && !self.reunites(member)
-    }
-}
-
-impl Deref for ViewChange {
-    type Target = Arc<View>;
-
-    fn deref(&self) -> &Arc<View> {
-        &self.view
     }
 }

@@ -7,8 +7,8 @@
 mod client;
 
 use crate::settings::{
-    bad_setting, discovery_attributes, join_timeout, missing_feature, no_fixed_port, non_blank,
-    ports, transport_ports,
+    discovery_attributes, join_timeout, missing_feature, no_fixed_port, non_blank, ports,
+    transport_ports,
 };
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
 use rgroups_core::stack::provider::{DiscoveryProvider, ProviderError, UnknownName};
@@ -94,10 +94,12 @@ impl ProtocolFactory for DnsPingConfig {
 
     fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         if self.names().next().is_none() {
-            problems.push(bad_setting("DNS_PING.dns_query is empty; set it to the members' name"));
+            let what = "DNS_PING.dns_query is empty; set it to the members' name";
+            problems.push(PlanProblem::error(&[("DNS_PING", "dns_query")], what));
         }
         if let Err(why) = self.server() {
-            problems.push(bad_setting(format!("DNS_PING.dns_address is invalid: {why}")));
+            let what = format!("DNS_PING.dns_address is invalid: {why}");
+            problems.push(PlanProblem::error(&[("DNS_PING", "dns_address")], what));
         }
         let has_port = self.port.is_some() || transport_ports(plan).is_some();
         if !has_port && self.dns_record_type != RecordType::Srv {

@@ -6,8 +6,7 @@ mod client;
 mod pods;
 
 use crate::settings::{
-    bad_setting, discovery_attributes, join_timeout, missing_feature, no_fixed_port, non_blank,
-    transport_ports,
+    discovery_attributes, join_timeout, missing_feature, no_fixed_port, non_blank, transport_ports,
 };
 use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
@@ -82,12 +81,13 @@ impl ProtocolFactory for KubePingConfig {
         if !["https", "http"].contains(&self.master_protocol.as_str()) {
             let protocol = &self.master_protocol;
             let what = format!("KUBE_PING.masterProtocol={protocol:?}: expected https or http");
-            problems.push(bad_setting(what));
+            problems.push(PlanProblem::error(&[("KUBE_PING", "masterProtocol")], what));
         }
         if non_blank(&self.client_cert_file).is_some() != non_blank(&self.client_key_file).is_some()
         {
             let what = "KUBE_PING.clientCertFile and KUBE_PING.clientKeyFile must be set together";
-            problems.push(bad_setting(what));
+            let causes = [("KUBE_PING", "clientCertFile"), ("KUBE_PING", "clientKeyFile")];
+            problems.push(PlanProblem::error(&causes, what));
         }
     }
 

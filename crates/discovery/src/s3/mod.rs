@@ -3,7 +3,7 @@
 #[cfg(feature = "s3")]
 mod bucket;
 
-use crate::settings::{bad_setting, join_timeout, missing_feature, non_blank, store_attributes};
+use crate::settings::{join_timeout, missing_feature, non_blank, store_attributes};
 use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
 use std::time::Duration;
@@ -55,24 +55,26 @@ impl ProtocolFactory for S3PingConfig {
             problems.push(missing_feature("S3_PING", "it", "s3"));
         }
         if self.bucket_name.is_empty() {
-            problems.push(bad_setting("S3_PING.bucket_name is empty; set it to a shared bucket"));
+            let what = "S3_PING.bucket_name is empty; set it to a shared bucket";
+            problems.push(PlanProblem::error(&[("S3_PING", "bucket_name")], what));
         }
         if self.prefix().starts_with('/') {
             let what = "S3_PING.bucket_prefix starts with a slash, which the S3 client cannot \
                         address; remove it on all members";
-            problems.push(bad_setting(what));
+            problems.push(PlanProblem::error(&[("S3_PING", "bucket_prefix")], what));
         }
         let endpoint = non_blank(&self.endpoint).unwrap_or_default();
         for (attribute, value) in [("bucket_name", &*self.bucket_name), ("endpoint", endpoint)] {
             if value.contains('@') {
-                problems.push(bad_setting(format!(
-                    "S3_PING.{attribute} must not contain credentials; {S3_CREDENTIALS}"
-                )));
+                let what =
+                    format!("S3_PING.{attribute} must not contain credentials; {S3_CREDENTIALS}");
+                problems.push(PlanProblem::error(&[("S3_PING", attribute)], what));
             }
         }
         let is_url = |text: &str| text.starts_with("https://") || text.starts_with("http://");
         if non_blank(&self.endpoint).is_some_and(|endpoint| !is_url(endpoint)) {
-            problems.push(bad_setting("S3_PING.endpoint must start with https:// or http://"));
+            let what = "S3_PING.endpoint must start with https:// or http://";
+            problems.push(PlanProblem::error(&[("S3_PING", "endpoint")], what));
         }
     }
 

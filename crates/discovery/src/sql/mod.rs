@@ -11,7 +11,7 @@ mod table;
 
 pub use database_url::DatabaseUrl;
 
-use crate::settings::{bad_setting, join_timeout, missing_feature, non_blank, store_attributes};
+use crate::settings::{join_timeout, missing_feature, non_blank, store_attributes};
 use database_url::Dialect;
 use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
@@ -71,7 +71,10 @@ impl JdbcPing2Config {
     }
 
     fn check_url(&self) -> Result<Vec<String>, PlanProblem> {
-        let invalid = |why| bad_setting(format!("JDBC_PING2.connection_url is invalid: {why}"));
+        let invalid = |why| {
+            let what = format!("JDBC_PING2.connection_url is invalid: {why}");
+            PlanProblem::error(&[("JDBC_PING2", "connection_url")], what)
+        };
         let scheme = self.connection_url.scheme().map_err(invalid)?;
         let dialect = Dialect::of(scheme).ok_or_else(|| PlanProblem::Unavailable {
             protocol: "JDBC_PING2",
@@ -105,8 +108,10 @@ impl ProtocolFactory for JdbcPing2Config {
 
     fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         match self.check_url() {
-            Ok(ignored) => problems.extend(ignored.iter().map(|name| PlanProblem::Warning {
-                what: format!("JDBC_PING2.connection_url: the driver ignores parameter {name:?}"),
+            Ok(ignored) => problems.extend(ignored.iter().map(|name| {
+                let what =
+                    format!("JDBC_PING2.connection_url: the driver ignores parameter {name:?}");
+                PlanProblem::warning(&[("JDBC_PING2", "connection_url")], what)
             })),
             Err(problem) => problems.push(problem),
         }
@@ -121,9 +126,10 @@ impl ProtocolFactory for JdbcPing2Config {
         ] {
             let (_, count) = placeholders::numbered(sql);
             if count != expected {
-                problems.push(bad_setting(format!(
+                let what = format!(
                     "JDBC_PING2.{attribute} has {count} `?` parameters, but must have {expected}"
-                )));
+                );
+                problems.push(PlanProblem::error(&[("JDBC_PING2", attribute)], what));
             }
         }
     }

@@ -6,7 +6,7 @@ use super::order;
 use super::source::{Session, Span};
 use crate::types::config_report::{Diagnostic, Severity};
 use rgroups_core::Facility;
-use rgroups_core::plan::{PlanProblem, ProtocolConfig};
+use rgroups_core::plan::{PlanProblem, ProtocolConfig, Setting};
 use rgroups_core::wire::Version;
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ fn report_missing(
 }
 
 /// Reports one problem at the location of the protocol that causes it.
-fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
+pub(super) fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
     match problem {
         PlanProblem::NoTransport => no_transport(session, assembly),
         PlanProblem::Duplicate { protocol } => {
@@ -140,9 +140,10 @@ fn report(session: &mut Session, assembly: &Assembly, problem: &PlanProblem) {
         PlanProblem::Unavailable { protocol, .. } => {
             error_at(session, location(assembly, protocol), "RG0105", problem.to_string(), None);
         }
-        PlanProblem::BadSetting { what } => report_setting(session, assembly, what, true),
-        // Valid, but probably unintended, so only a warning.
-        PlanProblem::Warning { what } => report_setting(session, assembly, what, false),
+        PlanProblem::Setting { causes, message, hint, is_warning } => {
+            let severity = if *is_warning { Severity::Warning } else { Severity::Error };
+            report_setting(session, assembly, severity, causes, message, hint.as_deref());
+        }
         other => {
             error_at(session, None, "RG0104", other.to_string(), None);
         }
@@ -208,49 +209,36 @@ fn related_location<'a>(assembly: &Assembly, protocol: &'a str) -> Option<(&'a s
     location(assembly, protocol).map(|s| (protocol, s))
 }
 
-/// Reports a problem with attribute values. The location is found by scanning the message for
-/// `PROTOCOL.attribute` names.
-pub(super) fn report_setting(
+/// Reports a problem with attribute values at the first of its `causes` that the file sets.
+fn report_setting(
     session: &mut Session,
     assembly: &Assembly,
+    severity: Severity,
+    causes: &[Setting],
     message: &str,
-    is_error: bool,
+    hint: Option<&str>,
 ) {
     let mut named: Vec<(String, Span)> = Vec::new();
-    for word in message.split(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))) {
-        let Some((protocol, attribute)) = word.trim_matches('.').split_once('.') else { continue };
+    for &(protocol, attribute) in causes {
         let mut value_spans = assembly.value_spans.iter();
         if let Some((_, span)) = value_spans.find(|((p, a), _)| *p == protocol && a == attribute) {
             named.push((format!("{protocol}.{attribute}"), *span));
         }
     }
-    if assembly.incomplete && named.is_empty() && !is_error {
+    if assembly.incomplete && named.is_empty() && severity == Severity::Warning {
         return;
     }
-    // If the file sets none of the attributes that the message names, the problem is with a default
+    // If the file sets none of the attributes among the causes, the problem is with a default
     // value, which has no location. Point at the protocol's element instead.
-    let by_protocol = || {
-        let mut words = message.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-        words.find_map(|w| location(assembly, w))
-    };
+    let by_protocol = || causes.iter().find_map(|(protocol, _)| location(assembly, protocol));
     let first = named.first().map(|(_, s)| *s).or_else(by_protocol);
     let related_location = match (named.first(), named.get(1)) {
         (Some((_, a)), Some((name, b))) => session.related_location(name, *b, *a),
         _ => String::new(),
     };
-    let severity = if is_error { Severity::Error } else { Severity::Warning };
     let finding = session.report(severity, "RG0109", first, message.to_owned());
     finding.related_location = related_location;
-    if let [(a, _), (b, _)] = &named[..] {
-        if message.contains(" is below ") {
-            finding.help.push(format!("raise {a} or lower {b}"));
-        } else if message.contains(" is not below ") {
-            finding.help.push(format!("lower {a} or raise {b}"));
-        }
-    }
-    if message.contains(".bind_addr=") {
-        finding.help.push("use a rule such as site_local, match-interface:eth0 or loopback".into());
-    }
+    finding.help.extend(hint.map(Into::into));
 }
 
 /// Returns the protocols that provide `service`.

@@ -2,7 +2,7 @@
 //! a port, and the list in `initial_hosts_file`.
 
 use rgroups_core::Endpoint;
-use rgroups_core::plan::StackPlan;
+use rgroups_core::plan::{PlanProblem, StackPlan};
 use rgroups_core::protocols::discovery::TcpPingConfig;
 use std::net::IpAddr;
 
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Endpoint>, String> {
 
 /// Gives the hosts without a port the transport's `bind_port`, as JGroups does. Fails with a
 /// description if there is such a host and `bind_port` is 0.
-pub(super) fn apply_default_port(plan: &mut StackPlan) -> Result<(), String> {
+pub(super) fn apply_default_port(plan: &mut StackPlan) -> Result<(), PlanProblem> {
     let Some(transport) = plan.transport().map(|t| t.name()) else { return Ok(()) };
     let default = plan.get(transport, "bind_port").ok().and_then(|port| port.parse().ok());
     let Some(config) = plan.find_mut("TCPPING").and_then(|p| p.get_mut::<TcpPingConfig>()) else {
@@ -32,10 +32,12 @@ pub(super) fn apply_default_port(plan: &mut StackPlan) -> Result<(), String> {
     };
     for host in config.initial_hosts.iter_mut().filter(|host| host.port() == 0) {
         let Some(default) = default.filter(|port| *port != 0) else {
-            return Err(format!(
+            let message = format!(
                 "TCPPING.initial_hosts has a host without a port, and {transport}.bind_port is 0: \
                  add the port, as in 10.0.0.1[7800]"
-            ));
+            );
+            let causes = [("TCPPING", "initial_hosts"), (transport, "bind_port")];
+            return Err(PlanProblem::error(&causes, message));
         };
         match host {
             Endpoint::Addr(addr) => addr.set_port(default),

@@ -43,10 +43,10 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
     gauges.each(&mut |name, value| add("CHANNEL", name, value));
     shared.stats().each(&mut |name, value| add("CHANNEL", name, value));
     add("CHANNEL", "stalled_ms", stack.stalled().as_millis() as u64);
-    for why in DropReason::ALL {
+    for &why in DropReason::ALL {
         add("DROPPED", why.as_str(), stack.dropped(why));
     }
-    for why in Rejection::ALL {
+    for &why in Rejection::ALL {
         add("REJECTED", why.as_str(), traffic.rejected.get(&why).map_or(0, |(_, h)| h.times));
     }
     let credits = |pool| -> Vec<Credit> {
@@ -85,8 +85,8 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
         physical: stack.group().addresses.known().map(|(m, at)| (Address(m), at)).collect(),
         protocols: stack.layer_names().map(str::to_owned).collect(),
         dropped: DropReason::ALL
-            .into_iter()
-            .map(|why| (why.as_str().to_owned(), stack.dropped(why)))
+            .iter()
+            .map(|&why| (why.as_str().to_owned(), stack.dropped(why)))
             .filter(|(_, times)| *times > 0)
             .collect(),
         foreign_clusters: traffic.clusters.iter().map(|(c, h)| summarize(escaped(c), h)).collect(),

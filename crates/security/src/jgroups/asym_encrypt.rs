@@ -61,15 +61,16 @@ impl ProtocolFactory for AsymEncryptConfig {
     fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         cipher::check(NAME, self.sym_algorithm, self.sym_iv_length, problems);
         if ![128, 192, 256].contains(&self.sym_keylength) {
-            problems.push(PlanProblem::BadSetting {
-                what: format!("{NAME}.sym_keylength must be 128, 192 or 256"),
-            });
+            problems.push(PlanProblem::error(
+                &[(NAME, "sym_keylength")],
+                format!("{NAME}.sym_keylength must be 128, 192 or 256"),
+            ));
         }
         if rsa::key_size(self.asym_keylength).is_none() {
             let what = format!(
                 "{NAME}.asym_keylength must be 2048, 3072, 4096 or 8192 on all members; shorter RSA keys are not safe"
             );
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(NAME, "asym_keylength")], what));
         }
     }
 }

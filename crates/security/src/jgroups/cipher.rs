@@ -53,7 +53,7 @@ impl AttrValue for CipherMode {
 
 /// Checks the cipher attributes of `protocol`.
 pub(super) fn check(
-    protocol: &str,
+    protocol: &'static str,
     mode: CipherMode,
     iv_length: u32,
     problems: &mut Vec<PlanProblem>,
@@ -64,14 +64,17 @@ pub(super) fn check(
             "{protocol}.sym_iv_length must be {required} with {protocol}.sym_algorithm={}",
             mode.show()
         );
-        problems.push(PlanProblem::BadSetting { what });
+        problems.push(PlanProblem::error(
+            &[(protocol, "sym_iv_length"), (protocol, "sym_algorithm")],
+            what,
+        ));
     }
     if mode == CipherMode::Ecb {
         let what = format!(
             "{protocol}.sym_algorithm=AES is ECB mode, which reveals repeated blocks of a payload; use \
              AES/CBC/PKCS5Padding with sym_iv_length=16"
         );
-        problems.push(PlanProblem::Warning { what });
+        problems.push(PlanProblem::warning(&[(protocol, "sym_algorithm")], what));
     }
 }
 

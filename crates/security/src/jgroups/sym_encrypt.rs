@@ -55,14 +55,16 @@ impl ProtocolFactory for SymEncryptConfig {
     fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         cipher::check(NAME, self.sym_algorithm, self.sym_iv_length, problems);
         if self.keystore_name.is_none() {
-            problems
-                .push(PlanProblem::BadSetting { what: format!("{NAME}.keystore_name is not set") });
+            problems.push(PlanProblem::error(
+                &[(NAME, "keystore_name")],
+                format!("{NAME}.keystore_name is not set"),
+            ));
         }
         let store_password = self.store_password.as_ref().map_or("changeit", Secret::reveal);
         if self.key_password.as_ref().is_some_and(|password| password.reveal() != store_password) {
             let what =
                 format!("{NAME}.key_password must equal store_password in a PKCS#12 keystore");
-            problems.push(PlanProblem::BadSetting { what });
+            problems.push(PlanProblem::error(&[(NAME, "key_password")], what));
         }
     }
 }

@@ -139,8 +139,11 @@ impl ProtocolFactory for AuthConfig {
     }
 
     fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-        let checked = self.class().and_then(|_| self.regex());
-        problems.extend(checked.err().map(|what| PlanProblem::BadSetting { what }));
+        if let Err(what) = self.class() {
+            problems.push(PlanProblem::error(&[("AUTH", "auth_class")], what));
+        } else if let Err(what) = self.regex() {
+            problems.push(PlanProblem::error(&[("AUTH", "auth_token.match_string")], what));
+        }
     }
 }
 

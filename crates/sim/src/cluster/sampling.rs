@@ -99,7 +99,7 @@ impl Cluster {
                 matches!(f.event, EventKind::Trace(Trace::ViewReachedLayer { view: id, .. }) if id == view.id)
             })
         };
-        let returns_later = |m: Uuid| view.merges_from_different_views(local, m) && precedes_view();
+        let returns_later = |m: Uuid| !view.from_same_view(local, m) && precedes_view();
         let others = running.filter(|p| p.incarnation != incarnation);
         others
             .filter_map(|p| {

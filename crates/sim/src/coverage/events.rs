@@ -3,9 +3,11 @@
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time, Trace};
 use std::collections::BTreeMap;
+use strum::{IntoStaticStr, VariantArray};
 
 /// An event that affects the membership or the coordinator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Change {
     /// A process starts and joins.
     Join,
@@ -22,35 +24,18 @@ pub enum Change {
     /// A merge view is installed.
     MergeView,
     /// A member installs a view with a different coordinator than its previous view.
+    #[strum(serialize = "new-coordinator")]
     Coordinator,
 }
 
 impl Change {
     /// All variants.
-    pub const ALL: [Change; 8] = [
-        Change::Join,
-        Change::Leave,
-        Change::Crash,
-        Change::Suspect,
-        Change::Unsuspect,
-        Change::MergeStart,
-        Change::MergeView,
-        Change::Coordinator,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Change::Join => "join",
-            Change::Leave => "leave",
-            Change::Crash => "crash",
-            Change::Suspect => "suspect",
-            Change::Unsuspect => "unsuspect",
-            Change::MergeStart => "merge-start",
-            Change::MergeView => "merge-view",
-            Change::Coordinator => "new-coordinator",
-        }
+        self.into()
     }
 }
 

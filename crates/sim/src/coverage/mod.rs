@@ -14,51 +14,42 @@ use crate::message_counter::label;
 use bytes::Bytes;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
+use strum::{IntoStaticStr, VariantArray};
 
 /// A network fault or a race with a membership change that affected a message between its sending
 /// and its arrival.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum MessageFault {
     /// The network lost the message.
     Dropped,
     /// A partition or a one-way cut blocked the message.
+    #[strum(serialize = "cut")]
     Partitioned,
     /// The network duplicated the message.
     Duplicated,
     /// The message was reordered with another one on the same link.
+    #[strum(serialize = "overtaken")]
     Reordered,
     /// The receiver installed another view while the message was in flight.
+    #[strum(serialize = "late")]
     ViewChangedInFlight,
     /// On arrival, the sender was not in the receiver's view.
+    #[strum(serialize = "of-stranger")]
     FromNonMember,
     /// On arrival, the sender had left or crashed.
+    #[strum(serialize = "of-gone")]
     FromDeparted,
 }
 
 impl MessageFault {
     /// All variants.
-    pub const ALL: [MessageFault; 7] = [
-        MessageFault::Dropped,
-        MessageFault::Partitioned,
-        MessageFault::Duplicated,
-        MessageFault::Reordered,
-        MessageFault::ViewChangedInFlight,
-        MessageFault::FromNonMember,
-        MessageFault::FromDeparted,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            MessageFault::Dropped => "dropped",
-            MessageFault::Partitioned => "cut",
-            MessageFault::Duplicated => "duplicated",
-            MessageFault::Reordered => "overtaken",
-            MessageFault::ViewChangedInFlight => "late",
-            MessageFault::FromNonMember => "of-stranger",
-            MessageFault::FromDeparted => "of-gone",
-        }
+        self.into()
     }
 }
 

@@ -8,9 +8,10 @@ use crate::history::{EventKind, History, MessageId};
 use rgroups_core::stack::app::{StateEnd, SyncEnd};
 use rgroups_core::{OpResult, SendRefusal};
 use std::collections::{BTreeMap, BTreeSet};
+use strum::VariantArray;
 
 /// A kind of wait and its outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, VariantArray)]
 pub enum Wait {
     /// A send waited for credit and received it.
     CreditReceived,
@@ -60,30 +61,7 @@ pub enum Wait {
 
 impl Wait {
     /// All variants.
-    pub const ALL: [Wait; 22] = [
-        Wait::CreditReceived,
-        Wait::CreditDeadline,
-        Wait::CreditReceiverLeft,
-        Wait::CreditClosed,
-        Wait::SyncComplete,
-        Wait::SyncTimedOut,
-        Wait::SyncReceiverLeft,
-        Wait::SyncClosed,
-        Wait::JoinView,
-        Wait::JoinFailed,
-        Wait::LeaveConfirmed,
-        Wait::LeaveTimedOut,
-        Wait::StateReceived,
-        Wait::StateNoneAvailable,
-        Wait::StateNoProvider,
-        Wait::StateTimedOut,
-        Wait::TailRepaired,
-        Wait::FlushIncomplete,
-        Wait::MergeInstalled,
-        Wait::MergeCancelled,
-        Wait::SuspicionVerified,
-        Wait::SuspicionWithdrawn,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name used in tables.
     #[must_use]

@@ -53,7 +53,7 @@ pub(super) struct Transition {
 }
 
 /// Runs the nodes and caches every node state and transition, so that each is computed once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct StateCache {
     /// The protocol stack that every node runs.
     plan: StackPlan,
@@ -81,17 +81,7 @@ const MAX_CACHED_NODES: usize = 256;
 
 impl StateCache {
     pub(super) fn new(plan: StackPlan) -> Self {
-        Self {
-            plan,
-            envs: Vec::new(),
-            states: Vec::new(),
-            state_ids: HashMap::new(),
-            inputs: Vec::new(),
-            input_ids: HashMap::new(),
-            steps: HashMap::new(),
-            cached_nodes: BTreeMap::new(),
-            alternative_paths: Vec::new(),
-        }
+        Self { plan, ..Self::default() }
     }
 
     /// Adds a node and returns its initial state.

@@ -270,18 +270,6 @@ fn conditions() -> Conditions {
         largest_message: 1_000,
         frag_size: 60_000,
         members: 4,
-        lossless_and_timely: false,
-        loss: 0.0,
-        duplication: false,
-        path_fragments: false,
-        dropped_by_path: 0,
-        flow_control: false,
-        ordered: false,
-        states: false,
-        state_padding: 0,
-        stale_seeds: 0,
-        unlisted_hosts: Vec::new(),
-        windows: None,
-        bounds: None,
+        ..Conditions::default()
     }
 }

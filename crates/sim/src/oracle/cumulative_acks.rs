@@ -292,7 +292,7 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
             let views = h.views_of(of);
             let first = views.partition_point(|(i, _)| i < at).saturating_sub(1);
             let mut during = views[first..].iter().take_while(|(i, _)| *i < sync_op.ended);
-            during.any(|(_, v)| !v.contains(other) || v.merges_from_different_views(caller, failed))
+            during.any(|(_, v)| !v.contains(other) || !v.from_same_view(caller, failed))
         };
         let lost = index.report_is_lost(h, sync_op, *m);
         let exemption = (separated(sync_op.caller, failed) || separated(*member, caller))

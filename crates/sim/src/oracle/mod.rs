@@ -77,7 +77,7 @@ impl fmt::Display for Violation {
 }
 
 /// The configuration of a run, which determines the guarantees and bounds that apply to it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conditions {
     /// `max_credits` of both credit pools, in bytes.
     pub max_credits: u64,
@@ -236,17 +236,7 @@ pub(crate) mod fixtures {
             frag_size: 400,
             members: 3,
             lossless_and_timely: true,
-            loss: 0.0,
-            duplication: false,
-            path_fragments: false,
-            dropped_by_path: 0,
             flow_control: true,
-            ordered: false,
-            states: false,
-            state_padding: 0,
-            stale_seeds: 0,
-            unlisted_hosts: Vec::new(),
-            windows: None,
             bounds: Some(TimeBounds {
                 one_way_latency: Duration::from_millis(1),
                 detection: Duration::from_secs(10),
@@ -259,6 +249,7 @@ pub(crate) mod fixtures {
                 retransmission: Duration::from_secs(1),
                 max_multicast_hold: Duration::ZERO,
             }),
+            ..Conditions::default()
         }
     }
 

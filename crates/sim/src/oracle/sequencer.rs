@@ -134,10 +134,9 @@ fn difference(
         let violates = |m: &&MessageId| {
             let message = h.message(**m);
             let sent_in_view = sending_views.get(*m) == Some(&lacking_member.view.id);
-            let merged = lacking_member.view.merges_from_different_views(
-                h.id(lacking_member.incarnation),
-                h.id(message.sender),
-            );
+            let merged = !lacking_member
+                .view
+                .from_same_view(h.id(lacking_member.incarnation), h.id(message.sender));
             let same_origin = same_origin && !merged;
             // The difference is exempt if either member raised `FlushIncomplete`, if the message
             // may predate the join of the member that lacks it, or if that member reported it as

@@ -249,8 +249,7 @@ fn nothing_awaited_since(
         let has_message = if consumes { p.consumed.get(&key) } else { p.delivered.get(&key) };
         let end = h.incarnation_of(m).and_then(|process| h.end_of(process));
         let member = views.iter().skip_while(|(_, v)| !v.contains(m)).skip(1);
-        let mut removal =
-            member.filter(|(_, v)| !v.contains(m) || v.merges_from_different_views(sender_id, m));
+        let mut removal = member.filter(|(_, v)| !v.contains(m) || !v.from_same_view(sender_id, m));
         let removal = removal.next().map(|(i, _)| *i);
         last = last.max([has_message.copied(), end, removal].into_iter().flatten().min()?);
     }
@@ -380,8 +379,7 @@ fn listing_error(
     // A member that returns through a merge counts as having left.
     let stayed = |m: &Uuid, before: usize| {
         let mut known = later.iter().filter(|(i, _)| *i < before);
-        first.contains(*m)
-            && known.all(|(_, v)| v.contains(*m) && !v.merges_from_different_views(sender_id, *m))
+        first.contains(*m) && known.all(|(_, v)| v.contains(*m) && v.from_same_view(sender_id, *m))
     };
     if let Some(m) = o.left.iter().find(|m| stayed(m, usize::MAX)) {
         return Some(format!("{} is listed as having left, but did not leave", h.name_of(*m)));

@@ -290,10 +290,7 @@ fn delivery_mismatch(
             let sent = h.entries_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
             h.views_of(lacking_member.incarnation).iter().any(|(i, v)| {
                 sent.is_some_and(|sent| (sent..lacking_member.span.start).contains(i))
-                    && v.merges_from_different_views(
-                        h.id(lacking_member.incarnation),
-                        h.id(message.sender),
-                    )
+                    && !v.from_same_view(h.id(lacking_member.incarnation), h.id(message.sender))
                     && not_synchronous_index(h, lacking_member.incarnation, v.id).is_some()
             })
         };

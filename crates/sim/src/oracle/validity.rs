@@ -379,8 +379,7 @@ pub(super) fn stay_in_common_views(s: &MemberLog, p: &MemberLog, from: usize, to
     // that partition.
     let separated = |v: &View| {
         v.is_merge()
-            && (s.view_before(v.id) != p.view_before(v.id)
-                || v.merges_from_different_views(s.id, p.id))
+            && (s.view_before(v.id) != p.view_before(v.id) || !v.from_same_view(s.id, p.id))
     };
     let stays_in_views = |log: &MemberLog, other: Uuid, since: usize| {
         log.views_between(since, to).iter().all(|(_, v)| v.contains(other) && !separated(v))

@@ -239,21 +239,14 @@ impl ScenarioRunner {
             largest_message: 1 << 24,
             frag_size: self.frag_size(),
             members: c.names().count() as u64,
-            lossless_and_timely: false,
             loss: self.link.loss,
             duplication: self.link.duplication > 0.0,
             path_fragments: self.link.datagram_size().is_some(),
-            dropped_by_path: 0,
             flow_control: true,
-            ordered: false,
-            states: false,
-            state_padding: 0,
-            stale_seeds: 0,
-            unlisted_hosts: Vec::new(),
-            windows: None,
             // The oracles check no time bounds, because a script may configure arbitrary protocol
             // timeouts. A script states its own time bounds with `expect`.
             bounds: None,
+            ..Conditions::default()
         };
         oracle::check_all(c.history(), &conditions).iter().map(ToString::to_string).collect()
     }

@@ -3,24 +3,31 @@
 
 use super::RunSpec;
 use std::str::FromStr;
+use strum::{IntoStaticStr, VariantArray};
 
 /// An optional feature of a simulation run. Each variant corresponds to a boolean field
 /// in [`RunSpec`], the description of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Feature {
     /// Synchronous sends, which wait for acknowledgements from the receivers. Also adds flushes,
     /// application failures and unusual flow control settings.
+    #[strum(serialize = "sends")]
     SyncSends,
     /// View synchrony: members that install the same next view deliver the same multicasts before
     /// it.
+    #[strum(serialize = "vsync")]
     ViewSynchrony,
     /// Total order of multicasts, provided by the SEQUENCER protocol.
+    #[strum(serialize = "order")]
     TotalOrder,
     /// RPCs between the members.
+    #[strum(serialize = "calls")]
     Rpcs,
     /// Operations on cluster-wide counters.
     Counters,
     /// State transfer: members fetch the application state when they start and at random times.
+    #[strum(serialize = "states")]
     StateTransfer,
     /// Concurrent updates of a replicated map. Implies `TotalOrder`.
     Maps,
@@ -32,23 +39,28 @@ pub enum Feature {
     Payloads,
     /// Correlated faults: several members leave or crash together, or many links fail in one
     /// direction at once.
+    #[strum(serialize = "cascades")]
     CorrelatedFaults,
     /// Host names instead of IP addresses in the host list of TCPPING, so that discovery has to
     /// resolve them.
+    #[strum(serialize = "names")]
     HostNames,
     /// An MTU of 1,500 bytes and switch ports with a limited rate and queue. Some paths also drop
     /// packets above 1,300 bytes.
     Ethernet,
     /// Datagrams are sealed with a cluster key, which is rotated during the run.
+    #[strum(serialize = "keyed")]
     ClusterKey,
     /// FRAG3 or FRAG4, FD_ALL and FD_SOCK replace FRAG2, FD_ALL3 and FD_SOCK2. For two in three
     /// seeds, SEQUENCER is above fragmentation.
     Variants,
     /// A shared discovery store replaces TCPPING. It is down during partitions.
+    #[strum(serialize = "ping-store")]
     DiscoveryStore,
     /// A slow source with few members and stale addresses replaces TCPPING.
     FewSeeds,
     /// One monitoring ring, so that monitoring is sparse even in small groups.
+    #[strum(serialize = "sparse")]
     SparseMonitoring,
     /// All connections pass through proxies, which restart.
     Proxies,
@@ -56,59 +68,19 @@ pub enum Feature {
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 19] = [
-        Feature::SyncSends,
-        Feature::ViewSynchrony,
-        Feature::TotalOrder,
-        Feature::Rpcs,
-        Feature::Counters,
-        Feature::StateTransfer,
-        Feature::Maps,
-        Feature::Bursts,
-        Feature::Flags,
-        Feature::Payloads,
-        Feature::CorrelatedFaults,
-        Feature::HostNames,
-        Feature::Ethernet,
-        Feature::ClusterKey,
-        Feature::Variants,
-        Feature::DiscoveryStore,
-        Feature::FewSeeds,
-        Feature::SparseMonitoring,
-        Feature::Proxies,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the name used on the command line and in saved scenarios.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Feature::SyncSends => "sends",
-            Feature::ViewSynchrony => "vsync",
-            Feature::TotalOrder => "order",
-            Feature::Rpcs => "calls",
-            Feature::Counters => "counters",
-            Feature::StateTransfer => "states",
-            Feature::Maps => "maps",
-            Feature::Bursts => "bursts",
-            Feature::Flags => "flags",
-            Feature::Payloads => "payloads",
-            Feature::CorrelatedFaults => "cascades",
-            Feature::HostNames => "names",
-            Feature::Ethernet => "ethernet",
-            Feature::ClusterKey => "keyed",
-            Feature::Variants => "variants",
-            Feature::DiscoveryStore => "ping-store",
-            Feature::FewSeeds => "few-seeds",
-            Feature::SparseMonitoring => "sparse",
-            Feature::Proxies => "proxies",
-        }
+        self.into()
     }
 }
 
 impl FromStr for Feature {
     type Err = String;
     fn from_str(s: &str) -> Result<Self, String> {
-        let found = Feature::ALL.into_iter().find(|f| f.name() == s);
+        let found = Feature::ALL.iter().copied().find(|f| f.name() == s);
         found.ok_or_else(|| format!("invalid simulation feature {s:?}: no feature has this name"))
     }
 }
@@ -118,7 +90,7 @@ impl RunSpec {
     #[must_use]
     pub fn features(&self) -> Vec<Feature> {
         let mut run_spec = self.clone();
-        Feature::ALL.into_iter().filter(|f| *run_spec.feature_flag_mut(*f)).collect()
+        Feature::ALL.iter().copied().filter(|f| *run_spec.feature_flag_mut(*f)).collect()
     }
 
     /// Returns the field that enables `feature`.

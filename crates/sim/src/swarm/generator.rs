@@ -102,11 +102,11 @@ impl Generator {
     /// pinning one leaves the others unchanged.
     fn draw(&self, seed: u64) -> RunSpec {
         let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0100);
-        let mut run_spec = RunSpec::new(pick(rng, &Profile::ALL), pick(rng, &MEMBERS));
+        let mut run_spec = RunSpec::new(pick(rng, Profile::ALL), pick(rng, &MEMBERS));
         let windows = rng.chance(0.4) && self.features.get(&Feature::ViewSynchrony) != Some(&true);
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
-        for feature in Feature::ALL.into_iter().filter(|f| {
+        for feature in Feature::ALL.iter().copied().filter(|f| {
             ![
                 Feature::HostNames,
                 Feature::Ethernet,

@@ -32,11 +32,16 @@ pub use trigger::Trigger;
 
 use std::fmt;
 use std::str::FromStr;
+use strum::{IntoStaticStr, VariantArray};
 
 /// A fault profile: the kinds of network and process faults that a run injects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Profile {
     /// A lossless LAN without faults. No member may be suspected.
+    #[default]
     Lan,
     /// 5 % packet loss, 5 % reordering and 2 % duplication.
     Lossy,
@@ -47,12 +52,15 @@ pub enum Profile {
     /// Nodes are slowed or paused, and applications consume slowly or not at all.
     Slow,
     /// All nodes start simultaneously.
+    #[strum(serialize = "coldstart")]
     ColdStart,
     /// A combination of the profiles above.
     Mixed,
     /// Long one-way cuts, combined with churn.
+    #[strum(serialize = "oneway")]
     OneWay,
     /// Total network outages of up to ten seconds.
+    #[strum(serialize = "burst")]
     Outages,
     /// Processes pause or applications stop consuming, for periods both shorter and longer than
     /// failure detection takes.
@@ -61,6 +69,7 @@ pub enum Profile {
     Star,
     /// A partition of several minutes, long enough for members to stop retransmitting to the other
     /// side and to discard what they retained for it. Nodes may also crash, leave and restart.
+    #[strum(serialize = "apart")]
     LongPartition,
     /// A lossless LAN with random bytes and packets from another cluster. No member may be
     /// suspected.
@@ -76,24 +85,7 @@ pub enum Profile {
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 16] = [
-        Profile::Lan,
-        Profile::Lossy,
-        Profile::Churn,
-        Profile::Partition,
-        Profile::Slow,
-        Profile::ColdStart,
-        Profile::Mixed,
-        Profile::OneWay,
-        Profile::Outages,
-        Profile::Frozen,
-        Profile::Star,
-        Profile::LongPartition,
-        Profile::Foreign,
-        Profile::Flapping,
-        Profile::Triggered,
-        Profile::Restarts,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     fn has_slow_links(self) -> bool {
         matches!(self, Profile::Flapping | Profile::Triggered)
@@ -122,24 +114,7 @@ impl Profile {
     /// Returns the name used on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Profile::Lan => "lan",
-            Profile::Lossy => "lossy",
-            Profile::Churn => "churn",
-            Profile::Partition => "partition",
-            Profile::Slow => "slow",
-            Profile::ColdStart => "coldstart",
-            Profile::Mixed => "mixed",
-            Profile::OneWay => "oneway",
-            Profile::Outages => "burst",
-            Profile::Frozen => "frozen",
-            Profile::Star => "star",
-            Profile::LongPartition => "apart",
-            Profile::Foreign => "foreign",
-            Profile::Flapping => "flapping",
-            Profile::Triggered => "triggered",
-            Profile::Restarts => "restarts",
-        }
+        self.into()
     }
 }
 
@@ -152,7 +127,7 @@ impl fmt::Display for Profile {
 impl FromStr for Profile {
     type Err = String;
     fn from_str(s: &str) -> Result<Self, String> {
-        Profile::ALL.into_iter().find(|p| p.name() == s).ok_or_else(|| {
+        Profile::ALL.iter().copied().find(|p| p.name() == s).ok_or_else(|| {
             let names: Vec<&str> = Profile::ALL.iter().map(|p| p.name()).collect();
             format!("unknown fault profile {s:?}; expected one of {}", names.join(", "))
         })
@@ -160,7 +135,7 @@ impl FromStr for Profile {
 }
 
 /// The profile, stack and features of a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunSpec {
     /// The fault profile.
     pub profile: Profile,
@@ -222,33 +197,7 @@ impl RunSpec {
     /// Creates a run specification with the default stack and no optional features.
     #[must_use]
     pub fn new(profile: Profile, members: usize) -> Self {
-        Self {
-            profile,
-            members,
-            stack: Stack::default(),
-            sends: false,
-            vsync: false,
-            order: false,
-            calls: false,
-            counters: false,
-            states: false,
-            maps: false,
-            bursts: false,
-            flags: false,
-            payloads: false,
-            cascades: false,
-            names: false,
-            ethernet: false,
-            keyed: false,
-            variants: false,
-            ping_store: false,
-            few_seeds: false,
-            sparse: false,
-            proxies: false,
-            transport: None,
-            uniform: None,
-            mutant: None,
-        }
+        Self { profile, members, ..Self::default() }
     }
 
     /// Returns whether the stack has SEQUENCER.

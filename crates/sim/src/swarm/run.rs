@@ -283,11 +283,7 @@ impl Run {
         };
         #[cfg(feature = "mutants")]
         let settings = Settings {
-            mutant: c
-                .run_spec
-                .mutant
-                .as_deref()
-                .and_then(rgroups_core::stack::mutants::Mutant::named),
+            mutant: c.run_spec.mutant.as_deref().and_then(|name| name.parse().ok()),
             ..settings
         };
         let mut cluster = Cluster::new(settings);

@@ -176,7 +176,7 @@ fn replay_command_includes_the_task_options() {
 
 #[test]
 fn profile_names_round_trip() {
-    for p in Profile::ALL {
+    for &p in Profile::ALL {
         assert_eq!(p.name().parse(), Ok(p));
     }
     assert!("lossi".parse::<Profile>().is_err());

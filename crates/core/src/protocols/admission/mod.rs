@@ -29,7 +29,7 @@ use crate::{
     Withdrawal,
 };
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use allowance::BypassBuckets;
 use core::time::Duration;
@@ -51,7 +51,7 @@ crate::attributes! {
 
 /// The layer that admits application operations. It is above all configured protocols, and below
 /// the RPC correlator.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Admission {
     config: AdmissionConfig,
     state: State,
@@ -101,9 +101,10 @@ enum PendingLocation {
     Above,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 enum State {
     /// No view has been installed since the application connected.
+    #[default]
     Joining,
     /// Messages can be sent.
     Open,
@@ -137,24 +138,7 @@ impl Admission {
     /// Creates the layer.
     #[must_use]
     pub fn new(config: AdmissionConfig) -> Self {
-        Self {
-            config,
-            state: State::Joining,
-            waiting: BTreeMap::new(),
-            serial: 1,
-            backlog: app::Backlog::default(),
-            allowance: BypassBuckets::default(),
-            totals: Totals::default(),
-            reader_waits: true,
-            state_transfers: 0,
-            operations: SmallMap::default(),
-            expired: 0,
-            reported_pending: false,
-            window_full: false,
-            send_timeouts: [None; 2],
-            unconfirmed_destinations: BTreeSet::new(),
-            checked_view: None,
-        }
+        Self { config, serial: 1, reader_waits: true, ..Self::default() }
     }
 
     fn send(&mut self, mut send: send::SendRequest, cx: &mut Cx<'_>) {
@@ -183,7 +167,7 @@ impl Admission {
             cx.app_token(op)
         });
         if let Some(why) = self.refusal(&send, cx) {
-            return refuse(token, why, cx);
+            return cx.resolve_if_awaited(token, Err(why));
         }
         let mut msg = Message::from(send.message);
         msg.sync = send.sync.map(|s| Box::new(SyncRequest { level: s.level, until, to: s.to }));
@@ -292,9 +276,7 @@ impl Admission {
         let dest = match &send.message.dest {
             Some(a @ (Address::Uuid(_) | Address::Flags(_) | Address::Extended(_))) => a.uuid(),
             // Physical and site addresses are left to the layers that handle them.
-            Some(Address::Ip(_) | Address::Site(_) | Address::SiteMaster(_))
-            | Some(Address::Millis(_))
-            | None => None,
+            _ => None,
         };
         let subset = send.sync.iter().flat_map(|s| s.to.iter().flatten().copied());
         if let Some(non_member) = dest.into_iter().chain(subset).find(|m| !cx.is_member(*m)) {
@@ -445,9 +427,7 @@ impl Admission {
             Some(PendingLocation::Above) => {
                 return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause });
             }
-            Some(
-                PendingLocation::Timed | PendingLocation::Below | PendingLocation::StateTransfer,
-            ) => {}
+            Some(_) => {}
         }
         self.expired += u64::from(cause == Withdrawal::Expired);
         let found = self.waiting.iter().find_map(|(key, queue)| {
@@ -537,10 +517,7 @@ impl Admission {
     fn rearm(&mut self, cx: &mut Cx<'_>) {
         let fronts = self.waiting.values().filter_map(VecDeque::front);
         let due = fronts.filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER).min();
-        match due {
-            Some(at) => cx.arm(REPORT, at),
-            None => cx.disarm(REPORT),
-        }
+        cx.set_timer(REPORT, due);
     }
 }
 
@@ -765,12 +742,6 @@ impl Protocol for Admission {
 /// Returns how long a send may wait for credit in this pool, if such sends are to fail.
 fn send_timeout(pool: Pool, cx: &Cx<'_>) -> Option<Duration> {
     cx.ask_below(|reply| Query::SendTimeout(pool, reply))
-}
-
-fn refuse(token: Option<SendToken>, why: SendRefusal, cx: &mut Cx<'_>) {
-    if let Some(t) = token {
-        cx.resolve(t, Err(why));
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::protocols::stable::stability_blockers;
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::wire::{Address, Flags};
-use crate::{Cx, Message, OpId, Query, SendToken, SyncLevel, Time, Uuid};
+use crate::{Cx, Message, Mutant, OpId, Query, SendToken, SyncLevel, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -136,8 +136,7 @@ pub(super) fn is_queued(queues: &Queues, filter: &Filter) -> bool {
 
 /// Returns whether `m` could overtake an earlier message that its acknowledgements have to cover.
 pub(super) fn would_overtake(queues: &Queues, m: &Message, cx: &Cx<'_>) -> bool {
-    #[cfg(feature = "mutants")]
-    if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
+    if cx.mutant(Mutant::AckCoversOnePath) {
         return false;
     }
     let has_earlier = |dest: Option<Uuid>| {
@@ -181,17 +180,14 @@ pub(super) fn capacity(
             .ask_below(|reply| Query::SubsetBlockers(reply))
             .map(|limited_by| SendCapacity { limited_by, ..SendCapacity::default() }),
     };
-    let mut capacity = match replied {
-        Some(capacity) => capacity,
-        _ => SendCapacity {
-            queue_open: true,
-            immediate: true,
-            credit: u64::MAX,
-            free_bytes: u64::MAX,
-            free_messages: u64::MAX,
-            limited_by: Vec::new(),
-        },
-    };
+    let mut capacity = replied.unwrap_or(SendCapacity {
+        queue_open: true,
+        immediate: true,
+        credit: u64::MAX,
+        free_bytes: u64::MAX,
+        free_messages: u64::MAX,
+        limited_by: Vec::new(),
+    });
     if window_full && to == Destination::All {
         let more = stability_blockers(cx).into_iter().filter(|m| !capacity.limited_by.contains(m));
         let more: Vec<Uuid> = more.collect();

@@ -74,7 +74,7 @@ impl Datagram {
         let OutgoingDatagram { to, payload, is_bulk } = datagram;
         // The store addresses departed voters indefinitely. The transport would queue those
         // messages, and would keep asking discovery for an address that no process has.
-        let is_routable = cx.is_member(to) || cx.group().addresses.physical(to).is_some();
+        let is_routable = cx.is_member(to) || cx.address_of(to).is_some();
         if !has_store(to) || !is_routable {
             self.unroutable += 1;
             return;

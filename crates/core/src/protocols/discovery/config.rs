@@ -13,7 +13,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
 /// A discovery protocol and its configuration.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, derive_more::From)]
 pub enum DiscoveryKind {
     /// Multicast over the transport (`PING`).
     Ping(PingConfig),
@@ -25,18 +25,13 @@ pub enum DiscoveryKind {
     InProcess(LocalPingConfig),
 }
 
-impl DiscoveryKind {
-    /// Returns the JGroups name of the protocol.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        match self {
-            DiscoveryKind::Ping(_) => "PING",
-            DiscoveryKind::Mping(_) => "MPING",
-            DiscoveryKind::TcpPing(_) => "TCPPING",
-            DiscoveryKind::InProcess(_) => "SHARED_LOOPBACK_PING",
-        }
+impl Default for DiscoveryKind {
+    fn default() -> Self {
+        PingConfig::default().into()
     }
+}
 
+impl DiscoveryKind {
     /// Returns the protocol id of its header.
     #[must_use]
     pub fn id(&self) -> ProtId {
@@ -72,80 +67,36 @@ impl DiscoveryKind {
     }
 
     /// Returns the settings common to all discovery protocols.
-    pub(super) fn common(&self) -> CommonSettings {
+    pub(super) fn common(&self) -> PingConfig {
         match self {
-            DiscoveryKind::Ping(c) => CommonSettings {
+            DiscoveryKind::Ping(c) => c.clone(),
+            DiscoveryKind::Mping(c) => PingConfig {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: c.break_on_coord_rsp,
                 return_entire_cache: c.return_entire_cache,
                 max_rank_to_reply: c.max_rank_to_reply,
-                max_members: c.max_members_in_discovery_request,
+                max_members_in_discovery_request: c.max_members_in_discovery_request,
             },
-            DiscoveryKind::Mping(c) => CommonSettings {
+            DiscoveryKind::TcpPing(c) => PingConfig {
                 join_wait: c.join_wait,
                 break_on_coord_rsp: c.break_on_coord_rsp,
                 return_entire_cache: c.return_entire_cache,
                 max_rank_to_reply: c.max_rank_to_reply,
-                max_members: c.max_members_in_discovery_request,
+                max_members_in_discovery_request: c.max_members_in_discovery_request,
             },
-            DiscoveryKind::TcpPing(c) => CommonSettings {
-                join_wait: c.join_wait,
-                break_on_coord_rsp: c.break_on_coord_rsp,
-                return_entire_cache: c.return_entire_cache,
-                max_rank_to_reply: c.max_rank_to_reply,
-                max_members: c.max_members_in_discovery_request,
-            },
-            DiscoveryKind::InProcess(c) => CommonSettings {
-                join_wait: c.join_wait,
-                break_on_coord_rsp: true,
-                return_entire_cache: false,
-                max_rank_to_reply: 0,
-                max_members: 500,
-            },
+            DiscoveryKind::InProcess(c) => {
+                PingConfig { join_wait: c.join_wait, ..PingConfig::default() }
+            }
         }
     }
 }
 
-/// The settings common to all discovery protocols.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct CommonSettings {
-    pub(super) join_wait: Duration,
-    pub(super) break_on_coord_rsp: bool,
-    pub(super) return_entire_cache: bool,
-    pub(super) max_rank_to_reply: u32,
-    pub(super) max_members: u32,
-}
-
-impl CommonSettings {
+impl PingConfig {
     /// Returns the maximum number of members listed in one message: `max_members`, clamped to
     /// between one and the number that receivers accept. With zero, no address could ever be
     /// requested, and the lookup timer would fire continuously.
     pub(super) fn max_listed(&self) -> usize {
-        (self.max_members as usize).clamp(1, PingData::MAX_LISTED)
-    }
-}
-
-impl From<PingConfig> for DiscoveryKind {
-    fn from(c: PingConfig) -> Self {
-        DiscoveryKind::Ping(c)
-    }
-}
-
-impl From<MpingConfig> for DiscoveryKind {
-    fn from(c: MpingConfig) -> Self {
-        DiscoveryKind::Mping(c)
-    }
-}
-
-impl From<TcpPingConfig> for DiscoveryKind {
-    fn from(c: TcpPingConfig) -> Self {
-        DiscoveryKind::TcpPing(c)
-    }
-}
-
-impl From<LocalPingConfig> for DiscoveryKind {
-    fn from(c: LocalPingConfig) -> Self {
-        DiscoveryKind::InProcess(c)
+        (self.max_members_in_discovery_request as usize).clamp(1, PingData::MAX_LISTED)
     }
 }
 

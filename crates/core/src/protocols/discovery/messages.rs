@@ -9,7 +9,7 @@ use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
-use crate::{Cx, Message, Uuid, ViewChange, wire};
+use crate::{Cx, Message, Mutant, Uuid, ViewChange, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -130,11 +130,8 @@ impl Discovery {
             }
             Recipient::All => self.send(None, header, list, cx),
             Recipient::Seed(at) => self.send(Some(at.into()), header, list, cx),
-            #[cfg(feature = "mutants")]
-            Recipient::Member(member)
-                if cx.mutant(crate::stack::mutants::Mutant::DiscoveryUnscoped) =>
-            {
-                let at = cx.group().addresses.physical(member);
+            Recipient::Member(member) if cx.mutant(Mutant::DiscoveryUnscoped) => {
+                let at = cx.address_of(member);
                 self.send(Some(at.map_or(member.into(), Address::from)), header, list, cx)
             }
             Recipient::Member(member) => self.send(Some(member.into()), header, list, cx),
@@ -215,7 +212,7 @@ impl Discovery {
         {
             return;
         }
-        let is_known = |m: &Uuid| cx.group().addresses.physical(*m).is_some();
+        let is_known = |m: &Uuid| cx.address_of(*m).is_some();
         let members: Vec<Uuid> = self.members.iter().copied().filter(is_known).collect();
         let previous: BTreeSet<&Uuid> = old.iter().collect();
         let others = members.iter().filter(|m| **m != cx.local());

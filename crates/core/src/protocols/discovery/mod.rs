@@ -35,7 +35,6 @@ use crate::{
 use address_lookup::AddressLookup;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use config::CommonSettings;
 use core::net::SocketAddr;
 use core::time::Duration;
 use lookups::ProviderState;
@@ -87,7 +86,7 @@ fn coordinator_describes_members(group: &Group) -> bool {
 }
 
 /// The discovery protocol.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Discovery {
     kind: DiscoveryKind,
     name: &'static str,
@@ -95,7 +94,7 @@ pub struct Discovery {
     /// Present if addresses come from a provider.
     lookups: Option<ProviderState>,
     /// The settings that all discovery protocols share.
-    common: CommonSettings,
+    common: PingConfig,
     role: Role,
     /// The discovery round in progress, while this member is joining.
     search: Option<Search>,
@@ -121,9 +120,10 @@ pub struct Discovery {
 }
 
 /// The membership state of this member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Role {
     /// Not joined yet.
+    #[default]
     Client,
     /// Joined.
     Server,
@@ -145,24 +145,12 @@ impl Discovery {
         let kind = config.into();
         let has_names = matches!(&kind, DiscoveryKind::TcpPing(c) if c.resolver().is_some());
         Self {
-            name: kind.name(),
+            name: kind.id().name().unwrap_or_default(),
             id: kind.id(),
             lookups: has_names.then(ProviderState::default),
             common: kind.common(),
             kind,
-            role: Role::Client,
-            search: None,
-            found_coordinator: None,
-            joiners: BTreeMap::new(),
-            storm: StormDetector::default(),
-            requesters: BTreeMap::new(),
-            report_until: BTreeMap::new(),
-            address_lookup: AddressLookup::default(),
-            seeds: Seeds::default(),
-            deferred_round: None,
-            members: Vec::new(),
-            responder: Responder::default(),
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -281,10 +269,7 @@ impl Discovery {
     }
 
     fn arm_address_lookup(&self, cx: &mut Cx<'_>) {
-        match self.address_lookup.next() {
-            Some(at) => cx.arm(ADDRESS_LOOKUP, at),
-            None => cx.disarm(ADDRESS_LOOKUP),
-        }
+        cx.set_timer(ADDRESS_LOOKUP, self.address_lookup.next());
     }
 
     /// Records the description of a member in the address book and reports it to running searches.
@@ -298,9 +283,7 @@ impl Discovery {
         }
         let name = data.name.as_deref().filter(|n| n.len() <= MAX_NAME).map(Into::into);
         cx.learn(member, name, found.physical);
-        if cx.armed(EXPIRE).is_none() {
-            cx.arm(EXPIRE, cx.now + EXPIRY_INTERVAL);
-        }
+        cx.arm_if_idle(EXPIRE, cx.now + EXPIRY_INTERVAL);
         if cx.group().is_coordinator() && cx.is_member(member) && self.source().is_some() {
             cx.arm(REPUBLISH, cx.now);
         }
@@ -434,7 +417,7 @@ impl Discovery {
 fn contradicts_known_address(src: Uuid, request: &Message, cx: &Cx<'_>) -> bool {
     messages::payload(request).unwrap_or_default().iter().any(|data| {
         let member = data.sender.as_ref().and_then(Address::uuid).unwrap_or(src);
-        let known = cx.group().addresses.physical(member);
+        let known = cx.address_of(member);
         let claimed = data.physical.as_ref().and_then(|at| at.socket_addr());
         known.zip(claimed).is_some_and(|(a, b)| (a.ip(), a.port()) != (b.ip(), b.port()))
     })
@@ -512,53 +495,43 @@ impl Protocol for Discovery {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose, wanted })) => {
-                self.find(*purpose, wanted.clone(), cx);
-                Flow::Pass
+                self.find(*purpose, wanted.clone(), cx)
             }
             (Dir::Down, Event::Discovery(DiscoveryEvent::ShareAddresses { to, members })) => {
                 // Where the transport multicasts, members announce their own addresses.
                 if matches!(self.kind, DiscoveryKind::TcpPing(_) | DiscoveryKind::Mping(_)) {
                     self.share(to, members, cx);
                 }
-                Flow::Stop
+                return Flow::Stop;
             }
             (Dir::Down, Event::Discovery(DiscoveryEvent::Refer { to, member })) => {
                 self.refer(*to, *member, cx);
-                Flow::Stop
+                return Flow::Stop;
             }
-            (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m))) => {
-                if cx.group().addresses.physical(*m).is_none() {
-                    self.address_lookup.start_lookup(*m, cx.now);
-                    if self.requests_reach_all() {
-                        self.address_lookup.expedite(*m, cx.now);
-                    }
-                    self.arm_address_lookup(cx);
+            (Dir::Up, Event::Discovery(DiscoveryEvent::AddressNeeded(m)))
+                if cx.address_of(*m).is_none() =>
+            {
+                self.address_lookup.start_lookup(*m, cx.now);
+                if self.requests_reach_all() {
+                    self.address_lookup.expedite(*m, cx.now);
                 }
-                Flow::Pass
+                self.arm_address_lookup(cx);
             }
             (Dir::Up, Event::Discovery(DiscoveryEvent::ConnectionRefused(at))) => {
-                self.on_refused(*at, cx);
-                Flow::Pass
+                self.on_refused(*at, cx)
             }
-            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
-                self.install_view(v, cx);
-                Flow::Pass
-            }
-            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => {
-                self.role = Role::Client;
-                Flow::Pass
-            }
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.role = Role::Client,
             (Dir::Down, Event::Membership(MembershipEvent::BecomeServer)) => {
                 self.role = Role::Server;
                 self.joiners.clear();
-                Flow::Pass
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
-                self.role = Role::Leaving;
-                Flow::Pass
+                self.role = Role::Leaving
             }
-            _ => Flow::Pass,
+            _ => {}
         }
+        Flow::Pass
     }
 
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {

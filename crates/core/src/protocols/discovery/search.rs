@@ -71,7 +71,7 @@ impl Discovery {
         let Some(search) = &mut self.search else { return };
         search.coordinator = self.found_coordinator;
         for &member in self.joiners.keys() {
-            let physical = cx.group().addresses.physical(member);
+            let physical = cx.address_of(member);
             let found =
                 Found { member, physical, server: false, coordinator: false, first_hand: true };
             search.found.insert(member, found);

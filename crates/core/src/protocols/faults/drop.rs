@@ -78,9 +78,7 @@ impl Protocol for Drop {
             return Flow::Pass;
         }
         // As with loss in the network, the send itself succeeds.
-        if let Some(t) = msg.token.take() {
-            cx.resolve(t, Ok(()));
-        }
+        cx.resolve_if_awaited(msg.token.take(), Ok(()));
         *msg = Message::default();
         Flow::Stop
     }

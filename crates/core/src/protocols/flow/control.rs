@@ -43,7 +43,7 @@ pub(super) const RESYNC: TimerKey = TimerKey(1);
 
 /// Flow control for one pool: MFC (one queue, whose messages are charged to every member) or UFC
 /// (one queue per destination).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FlowControl {
     pub(super) pool: Pool,
     /// The protocol id of this layer's headers.
@@ -82,14 +82,11 @@ pub(super) struct Counters {
 
 impl Protocol for FlowControl {
     fn spec(&self) -> Spec {
-        let (name, traffic, provides): (_, _, &'static [Facility]) = match self.pool {
-            Pool::Unicast => ("UFC", Traffic::Unicast, &[Facility::UnicastCredits]),
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => {
-                ("MFC", Traffic::Multicast, &[Facility::MulticastCredits])
-            }
+        let (traffic, provides): (_, &'static [Facility]) = match self.pool {
+            Pool::Unicast => (Traffic::Unicast, &[Facility::UnicastCredits]),
+            _ => (Traffic::Multicast, &[Facility::MulticastCredits]),
         };
         Spec {
-            id: Some(self.id),
             interests: Interests {
                 down: traffic,
                 up: traffic,
@@ -100,13 +97,12 @@ impl Protocol for FlowControl {
             },
             provides,
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
-            ..Spec::new(name)
+            ..Spec::jgroups(self.id)
         }
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
-        for dest in queues {
+        for dest in self.blocked_destinations() {
             self.refuse_queue(dest, &SendRefusal::Closed, cx);
         }
         self.accounts.clear();
@@ -199,12 +195,11 @@ impl Protocol for FlowControl {
             REMIND => return self.remind_again(cx),
             _ => {}
         }
-        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
-        for dest in queues {
+        for dest in self.blocked_destinations() {
             for class in Class::ALL {
                 let Some(queue) = self.queues.get_mut(&dest) else { continue };
                 if queue.request_at(class).is_some_and(|at| at <= cx.now) {
-                    queue.schedule_next_request(class, self.settings.max_block_time);
+                    queue.schedule_next_request(class);
                     if self.request_missing_credit(dest, Some(class), cx) {
                         self.send_queued(dest, cx);
                     }
@@ -314,23 +309,13 @@ impl FlowControl {
     #[must_use]
     pub fn new(config: impl Into<FlowSettings>) -> Self {
         let settings = config.into();
-        let id = match settings.pool {
-            Pool::Unicast => ProtId::UFC,
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => ProtId::MFC,
-        };
+        let id = if settings.pool == Pool::Unicast { ProtId::UFC } else { ProtId::MFC };
         Self {
             pool: settings.pool,
             id,
             settings,
-            accounts: BTreeMap::new(),
-            queues: BTreeMap::new(),
-            waiting_bytes: 0,
-            waiting_messages: 0,
-            epoch: 0,
-            window_full: false,
-            refused: FragmentRefusal::default(),
             slow_receivers: SlowReceivers::new(&settings),
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -345,17 +330,16 @@ impl FlowControl {
     fn enqueue(&mut self, dest: Option<Uuid>, class: Class, msg: Message, cx: &mut Cx<'_>) {
         let length = msg.length() as u64;
         let block_time = self.settings.max_block_time;
-        let queue = self.queues.entry(dest).or_default();
+        let queue = self.queues.entry(dest).or_insert_with(|| SendQueue::new(block_time));
         let was_empty = queue.is_empty();
         let is_head = queue.head(class).is_none();
-        queue.push(class, msg, length, cx.now, block_time);
+        queue.push(class, msg, length, cx.now);
         self.waiting_bytes += length;
         self.waiting_messages += 1;
         if was_empty {
             self.counters.blockings += 1;
-            let pool = self.pool;
             let local = cx.local();
-            cx.trace(|| Trace::Blocked { pool, by: self.blockers(dest, local) });
+            cx.trace(|| Trace::Blocked { pool: self.pool, by: self.blockers(dest, local) });
         }
         // Only the heads of a queue determine what can be sent and how much credit is requested, so
         // a message queued behind a head needs no further action.
@@ -376,8 +360,7 @@ impl FlowControl {
     }
 
     pub(super) fn send_all_queued(&mut self, cx: &mut Cx<'_>) {
-        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
-        for dest in queues {
+        for dest in self.blocked_destinations() {
             self.send_queued(dest, cx);
         }
     }
@@ -389,7 +372,7 @@ impl FlowControl {
         let mut moved = false;
         let Some(mut queue) = self.queues.remove(&dest) else { return };
         while let Some(class) = queue.next(|w| self.fits(dest, loops_back(w), w.length, cx)) {
-            let Some(w) = queue.take(class, cx.now, self.settings.max_block_time) else { break };
+            let Some(w) = queue.take(class, cx.now) else { break };
             self.spend(dest, loops_back(&w), w.length, local);
             trace_admitted(&w.msg, cx);
             self.uncount_queued(&w);
@@ -406,8 +389,7 @@ impl FlowControl {
     pub(super) fn put_back(&mut self, dest: Option<Uuid>, queue: SendQueue, cx: &mut Cx<'_>) {
         if queue.is_empty() {
             self.counters.blocked_time += cx.now.since(queue.blocked_since);
-            let pool = self.pool;
-            cx.trace(|| Trace::Unblocked { pool });
+            cx.trace(|| Trace::Unblocked { pool: self.pool });
         } else {
             self.queues.insert(dest, queue);
         }
@@ -422,6 +404,10 @@ impl FlowControl {
     pub(super) fn is_full(&self) -> bool {
         self.waiting_bytes >= self.settings.max_blocked
             || self.waiting_messages >= self.settings.max_blocked_messages
+    }
+
+    fn blocked_destinations(&self) -> Vec<Option<Uuid>> {
+        self.queues.keys().copied().collect()
     }
 
     /// Returns the accounts that a message to `dest` is charged to. `loops` is whether a multicast
@@ -474,10 +460,7 @@ impl FlowControl {
     }
 
     fn spend(&mut self, dest: Option<Uuid>, loops: bool, length: u64, local: Uuid) {
-        let charge = |a: &mut Account| {
-            let cost = a.cost(length);
-            a.outgoing.spend(cost);
-        };
+        let charge = |a: &mut Account| a.outgoing.spend(a.cost(length));
         match dest {
             Some(d) => self.accounts.get_mut(&d).into_iter().for_each(charge),
             None => self
@@ -496,10 +479,7 @@ impl FlowControl {
 
     /// Returns the key of the queue that holds messages for `m`.
     pub(super) fn queue_of(&self, m: Uuid) -> Option<Uuid> {
-        match self.pool {
-            Pool::Unicast => Some(m),
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => None,
-        }
+        (self.pool == Pool::Unicast).then_some(m)
     }
 
     /// Returns the members that block this queue: their credit does not cover its heads.
@@ -576,9 +556,7 @@ impl FlowControl {
             }
             w.reported = true;
             let (op, since) = (w.msg.token.as_ref().and_then(|t| t.op()), w.head_since);
-            if op.is_none() {
-                queue.reported_without_op = true;
-            }
+            queue.reported_without_op |= op.is_none();
             if op.is_some() || !already_reported {
                 cx.notify_app(AppEvent::Blocked { op, by: by.clone(), since });
             }
@@ -595,11 +573,7 @@ impl FlowControl {
             requests.chain(reports).min()
         };
         let excluded = self.slow_receivers.as_ref().and_then(SlowReceivers::next);
-        match self.queues.values().filter_map(due).chain(excluded).min() {
-            Some(at) if cx.armed(TICK) != Some(at) => cx.arm(TICK, at),
-            Some(_) => {}
-            None => cx.disarm(TICK),
-        }
+        cx.set_timer(TICK, self.queues.values().filter_map(due).chain(excluded).min());
     }
 
     /// Opens accounts for joining members and closes those of departed members. The accounts
@@ -655,10 +629,9 @@ impl FlowControl {
     /// Refuses the queued messages that were valid only in the previous view.
     pub(super) fn refuse_view_bound(&mut self, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
-        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
-        for dest in queues {
+        for dest in self.blocked_destinations() {
             let Some(mut queue) = self.queues.remove(&dest) else { continue };
-            let taken = queue.take_view_bound(cx.now, self.settings.max_block_time);
+            let taken = queue.take_view_bound(cx.now);
             self.put_back(dest, queue, cx);
             for mut w in taken {
                 self.uncount_queued(&w);
@@ -687,12 +660,11 @@ impl FlowControl {
     #[cold]
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let was_full = self.is_full();
-        let queues: Vec<Option<Uuid>> = self.queues.keys().copied().collect();
-        for dest in queues {
+        for dest in self.blocked_destinations() {
             let mut by = self.blockers(dest, cx.local());
             self.add_stability_blockers(dest, &mut by, cx);
             let Some(mut queue) = self.queues.remove(&dest) else { continue };
-            let taken = queue.withdraw(op, cx.now, self.settings.max_block_time);
+            let taken = queue.withdraw(op, cx.now);
             self.put_back(dest, queue, cx);
             let any = !taken.is_empty();
             for mut w in taken {

@@ -15,7 +15,7 @@ use core::time::Duration;
 pub(super) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The parameters that all accounts of a layer share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CreditLimits {
     /// Credit of a new account, in bytes.
     pub(super) max: u64,
@@ -57,10 +57,8 @@ impl Account {
             min_cost: if both_rgroups { MIN_MESSAGE_COST } else { 0 },
             outgoing: Outgoing {
                 balance: limits.max,
-                charged: 0,
-                requested_bytes: 0,
-                requests_eagerly: false,
                 grants_unconditionally: !both_rgroups,
+                ..Outgoing::default()
             },
             incoming: Incoming::default(),
         }
@@ -79,7 +77,7 @@ impl Account {
 }
 
 /// The send side of an account.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Outgoing {
     /// Unused credit, in bytes.
     balance: u64,
@@ -317,19 +315,14 @@ impl Incoming {
             self.learned_threshold = Some((available / 2).max(1));
         }
         let crosses = self.last_grant.is_some_and(|at| now.since(at) < QUIET_PERIOD);
-        let previous_proof = self.pending.map(|p| p.evidence);
-        let evidence = match (self.unconsumed == 0 && !crosses, self.grants, previous_proof) {
-            (false, _, _) => LossEvidence::Inconclusive,
+        let evidence = match self.pending.map(|p| p.evidence) {
+            _ if self.unconsumed > 0 || crosses => LossEvidence::Inconclusive,
             // Keep the deadline, so that frequent requests do not postpone it indefinitely.
-            (
-                true,
-                _,
-                Some(same @ (LossEvidence::ConfirmedAt(_) | LossEvidence::GrantInFlight(_))),
-            ) => same,
-            (true, AckState::Acknowledged, _) => LossEvidence::ConfirmedAt(now + QUIET_PERIOD),
-            (true, AckState::SeqnoUnknown | AckState::AwaitingAck(_), _) => {
-                LossEvidence::GrantInFlight(now + RECHECK)
+            Some(same @ (LossEvidence::ConfirmedAt(_) | LossEvidence::GrantInFlight(_))) => same,
+            _ if self.grants == AckState::Acknowledged => {
+                LossEvidence::ConfirmedAt(now + QUIET_PERIOD)
             }
+            _ => LossEvidence::GrantInFlight(now + RECHECK),
         };
         self.pending = Some(PendingRequest { remaining: amount, partly_granted: false, evidence });
         (available > 0).then(|| self.grant(0, now))
@@ -348,21 +341,14 @@ impl Incoming {
     pub(super) fn confirms_lost_credit(&mut self, gap: bool, now: Time) -> bool {
         let arrived = self.grants == AckState::Acknowledged;
         let Some(p) = &mut self.pending else { return false };
-        let (confirms_lost_credit, next) = match p.evidence {
-            LossEvidence::Inconclusive => (false, LossEvidence::Inconclusive),
-            LossEvidence::GrantInFlight(_) | LossEvidence::ConfirmedAt(_) if !arrived => {
-                (false, LossEvidence::GrantInFlight(now + RECHECK))
-            }
-            LossEvidence::GrantInFlight(_) => {
-                (false, LossEvidence::ConfirmedAt(now + QUIET_PERIOD))
-            }
-            LossEvidence::ConfirmedAt(_) if gap => {
-                (false, LossEvidence::ConfirmedAt(now + RECHECK))
-            }
-            evidence @ LossEvidence::ConfirmedAt(_) => (true, evidence),
+        p.evidence = match p.evidence {
+            LossEvidence::Inconclusive => LossEvidence::Inconclusive,
+            _ if !arrived => LossEvidence::GrantInFlight(now + RECHECK),
+            LossEvidence::GrantInFlight(_) => LossEvidence::ConfirmedAt(now + QUIET_PERIOD),
+            LossEvidence::ConfirmedAt(_) if gap => LossEvidence::ConfirmedAt(now + RECHECK),
+            LossEvidence::ConfirmedAt(_) => return true,
         };
-        p.evidence = next;
-        confirms_lost_credit
+        false
     }
 
     /// Repairs lost credit by granting the pending request in full. None of the peer's data is

@@ -12,16 +12,17 @@
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, AckState};
 use crate::stack::query::{WindowGauge, WindowKind};
-use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
 use crate::wire::header::FcHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trace, Uuid, wire};
+use crate::{
+    Batch, Consumed, Cx, DropReason, Message, Mutant, Pool, Query, Receipt, Trace, Uuid, wire,
+};
 use alloc::vec::Vec;
 
 impl FlowControl {
     pub(super) fn receive_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.header_ids().intersects(ProtIdSet::of(self.id)) {
+        if batch.may_have(self.id) {
             self.handle_credit_messages(batch, cx);
         }
         if batch.multicast == (self.pool == Pool::Multicast) {
@@ -34,9 +35,7 @@ impl FlowControl {
         let (src, now, pool) = (batch.src, cx.now, self.pool);
         let Some(account) = self.accounts.get_mut(&src) else { return };
         let mut control_bytes = 0;
-        let mut controls = ProtIdSet::of(ProtId::MFC);
-        controls.add(ProtIdSet::of(ProtId::UFC));
-        let has_controls = batch.header_ids().intersects(controls);
+        let has_controls = batch.may_have(ProtId::MFC) || batch.may_have(ProtId::UFC);
         for m in batch.messages_mut() {
             let length = m.wire.length() as u64;
             if m.has(Flags::NO_FC) || (has_controls && FlowControl::is_exempt(m)) {
@@ -60,9 +59,7 @@ impl FlowControl {
         if control_bytes > 0 {
             account.incoming.arrived(control_bytes);
             let grant = account.incoming.consumed(control_bytes, now, &self.settings.limits);
-            if self.grant(src, grant, cx) {
-                self.send_queued(self.queue_of(src), cx);
-            }
+            self.grant_and_resume(src, grant, cx);
         }
         self.grant_on_arrival(src, cx);
     }
@@ -84,9 +81,7 @@ impl FlowControl {
             return;
         }
         let grant = account.incoming.consumed(consumed.bytes, cx.now, &self.settings.limits);
-        if self.grant(consumed.from, grant, cx) {
-            self.send_queued(self.queue_of(cx.local()), cx);
-        }
+        self.grant_and_resume(consumed.from, grant, cx);
     }
 
     /// Grants all pending requests, including this member's own, as overdraft. Called when a local
@@ -101,7 +96,13 @@ impl FlowControl {
     fn overdraw(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
         let grant = a.incoming.overdraw_pending(cx.now, &self.settings.limits);
-        if self.grant(m, grant, cx) {
+        self.grant_and_resume(m, grant, cx);
+    }
+
+    /// Grants `amount` to `m`. If that is this member, sends the messages that waited for it.
+    #[inline]
+    fn grant_and_resume(&mut self, m: Uuid, amount: Option<u64>, cx: &mut Cx<'_>) {
+        if self.grant(m, amount, cx) {
             self.send_queued(self.queue_of(m), cx);
         }
     }
@@ -109,8 +110,7 @@ impl FlowControl {
     /// Grants credit to `m`. Returns true if `m` is this member, which is credited immediately.
     pub(super) fn grant(&mut self, m: Uuid, amount: Option<u64>, cx: &mut Cx<'_>) -> bool {
         let Some(bytes) = amount else { return false };
-        let pool = self.pool;
-        cx.trace(|| Trace::Granted { to: m, pool, bytes });
+        cx.trace(|| Trace::Granted { to: m, pool: self.pool, bytes });
         self.counters.grants_sent += 1;
         if m == cx.local() {
             self.credit(m, bytes, cx);
@@ -120,16 +120,14 @@ impl FlowControl {
             a.incoming.grants = AckState::SeqnoUnknown;
         }
         self.send_control(m, FcHeader::Replenish, bytes, cx);
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::CreditsGrantedTwice) {
+        if cx.mutant(Mutant::CreditsGrantedTwice) {
             self.send_control(m, FcHeader::Replenish, bytes, cx);
         }
         false
     }
 
     fn credit(&mut self, from: Uuid, bytes: u64, cx: &mut Cx<'_>) {
-        let pool = self.pool;
-        cx.trace(|| Trace::Credited { from, pool, bytes });
+        cx.trace(|| Trace::Credited { from, pool: self.pool, bytes });
         self.counters.grants_received += 1;
         cx.inner.grants_received += 1;
         if let Some(a) = self.accounts.get_mut(&from) {
@@ -159,8 +157,7 @@ impl FlowControl {
 
     /// Requests credit from `m`. Returns true if `m` is this member and granted some.
     pub(super) fn request_credit(&mut self, m: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
-        let pool = self.pool;
-        cx.trace(|| Trace::CreditRequested { of: m, pool, bytes });
+        cx.trace(|| Trace::CreditRequested { of: m, pool: self.pool, bytes });
         self.counters.requests_sent += 1;
         if m == cx.local() {
             return self.handle_request(m, bytes, cx);
@@ -189,9 +186,7 @@ impl FlowControl {
         let Some(at) = self.accounts.get(&from).and_then(|a| a.incoming.resync_at()) else {
             return;
         };
-        if cx.armed(RESYNC).is_none_or(|armed| at < armed) {
-            cx.arm(RESYNC, at);
-        }
+        cx.arm_by(RESYNC, at);
     }
 
     pub(super) fn resynchronise(&mut self, cx: &mut Cx<'_>) {
@@ -206,9 +201,7 @@ impl FlowControl {
                 continue;
             }
             let grant = a.incoming.resynchronise(cx.now);
-            if self.grant(m, grant, cx) {
-                self.send_queued(self.queue_of(m), cx);
-            }
+            self.grant_and_resume(m, grant, cx);
         }
         let next = self.accounts.values().filter_map(|a| a.incoming.resync_at()).min();
         if let Some(at) = next {
@@ -233,11 +226,9 @@ impl FlowControl {
     /// indefinitely if the sender lacks credit for the rest of it.
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
-            Pool::Multicast | Pool::Exempt | Pool::Ordered if are_multicasts_held(cx) => {
-                return true;
-            }
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => WindowKind::Multicast,
             Pool::Unicast => WindowKind::UnicastReceive,
+            _ if are_multicasts_held(cx) => return true,
+            _ => WindowKind::Multicast,
         };
         windows(cx).any(|w| w.peer == from && w.kind == kind && w.known > w.delivered)
     }
@@ -255,19 +246,15 @@ impl FlowControl {
     fn handle_credit_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
         let mut taken: Vec<(FcHeader, i64)> = Vec::new();
-        let mut malformed = 0;
         let id = self.id;
         batch.retain(|m: &mut Message| {
             let Some(header) = m.headers.get(id) else { return true };
             match (header, &m.wire.body) {
                 (Header::Fc(kind), Body::Long(n)) if *n > 0 => taken.push((*kind, *n)),
-                _ => malformed += 1,
+                _ => cx.drop_from_peer(DropReason::Malformed, Some(from)),
             }
             false
         });
-        for _ in 0..malformed {
-            cx.drop_from_peer(DropReason::Malformed, Some(from));
-        }
         for (kind, n) in taken {
             if !self.accounts.contains_key(&from) {
                 cx.drop_from_peer(DropReason::NotAMember, Some(from));

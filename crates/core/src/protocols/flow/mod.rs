@@ -17,15 +17,16 @@ mod tests;
 
 pub use control::FlowControl;
 
-use crate::types::attributes::{AttrValue, ByteSize};
+use crate::types::attributes::{ByteSize, plain_values};
 use crate::{Cx, Message, Pool, SendRefusal, wire};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use credits::CreditLimits;
 
 /// How a receiver responds to a credit request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase", ascii_case_insensitive)]
 pub enum CreditRequests {
     /// Grants only consumed bytes: immediately, or as soon as the next byte is consumed.
     #[default]
@@ -34,26 +35,11 @@ pub enum CreditRequests {
     Java,
 }
 
-impl AttrValue for CreditRequests {
-    const KIND: &'static str = "strict or java";
-    fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "strict" => Some(CreditRequests::Strict),
-            "java" => Some(CreditRequests::Java),
-            _ => None,
-        }
-    }
-    fn show(&self) -> String {
-        match self {
-            CreditRequests::Strict => "strict",
-            CreditRequests::Java => "java",
-        }
-        .to_string()
-    }
-}
+plain_values!(CreditRequests => "strict or java");
 
 /// The policy for messages that are blocked by a member that grants no credit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase", ascii_case_insensitive)]
 pub enum SlowMember {
     /// The messages wait until the member grants credit or leaves.
     #[default]
@@ -65,28 +51,10 @@ pub enum SlowMember {
     Exclude,
 }
 
-impl AttrValue for SlowMember {
-    const KIND: &'static str = "wait, fail or exclude";
-    fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "wait" => Some(SlowMember::Wait),
-            "fail" => Some(SlowMember::Fail),
-            "exclude" => Some(SlowMember::Exclude),
-            _ => None,
-        }
-    }
-    fn show(&self) -> String {
-        match self {
-            SlowMember::Wait => "wait",
-            SlowMember::Fail => "fail",
-            SlowMember::Exclude => "exclude",
-        }
-        .to_string()
-    }
-}
+plain_values!(SlowMember => "wait, fail or exclude");
 
 /// The effective settings of MFC or UFC, after the precedence rules are applied.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct FlowSettings {
     pool: Pool,
     limits: CreditLimits,
@@ -257,4 +225,11 @@ impl FragmentRefusal {
 /// Returns the message id and the fragment index, if `msg` is a fragment.
 pub(crate) fn fragment_of(msg: &wire::Message) -> Option<(i64, i32)> {
     msg.headers.fragment().map(|f| (f.id, f.frag))
+}
+
+/// Returns how many entries at the front of `queue` make up its first message.
+pub(crate) fn fragment_count<'a>(queue: impl Iterator<Item = &'a wire::Message>) -> usize {
+    let mut ids = queue.map(|m| fragment_of(m).map(|(id, _)| id));
+    let Some(first) = ids.next() else { return 0 };
+    1 + ids.take_while(|id| first.is_some() && *id == first).count()
 }

@@ -30,10 +30,7 @@ impl FlowControl {
         }
         // A run contains no fragments, so no more fragments of a refused message can follow.
         self.refused = FragmentRefusal::default();
-        let spend = |a: &mut Account| {
-            let cost = cost(a);
-            a.outgoing.spend(cost);
-        };
+        let spend = |a: &mut Account| a.outgoing.spend(cost(a));
         match to {
             Some(to) => self.accounts.get_mut(&to).into_iter().for_each(spend),
             None => self.accounts.values_mut().for_each(spend),

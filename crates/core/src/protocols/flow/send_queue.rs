@@ -7,7 +7,7 @@
 //! stuck behind bulk data.
 
 use super::credits::MIN_MESSAGE_COST;
-use super::fragment_of;
+use super::fragment_count;
 use crate::wire::Hints;
 use crate::{Message, OpId, Time};
 use alloc::collections::VecDeque;
@@ -51,6 +51,8 @@ impl QueuedMessage {
 /// The queue of one class.
 #[derive(Debug, Default)]
 struct ClassQueue {
+    /// How long the head waits between credit requests.
+    block_time: Duration,
     list: VecDeque<QueuedMessage>,
     /// When credit for the head is next requested.
     request_at: Time,
@@ -58,8 +60,8 @@ struct ClassQueue {
 
 impl ClassQueue {
     /// Starts the wait of the new head, if there is one.
-    fn new_head(&mut self, now: Time, block_time: Duration) {
-        self.request_at = now + block_time;
+    fn new_head(&mut self, now: Time) {
+        self.request_at = now + self.block_time;
         if let Some(head) = self.list.front_mut() {
             head.head_since = now;
         }
@@ -83,6 +85,11 @@ pub(super) struct SendQueue {
 }
 
 impl SendQueue {
+    pub(super) fn new(block_time: Duration) -> Self {
+        let queue = || ClassQueue { block_time, ..ClassQueue::default() };
+        Self { regular: queue(), oob: queue(), ..Self::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.regular.list.is_empty() && self.oob.list.is_empty()
     }
@@ -107,14 +114,7 @@ impl SendQueue {
     }
 
     /// Appends a message. `block_time` is how long a head may block before credit is requested.
-    pub(super) fn push(
-        &mut self,
-        class: Class,
-        msg: Message,
-        length: u64,
-        now: Time,
-        block_time: Duration,
-    ) {
+    pub(super) fn push(&mut self, class: Class, msg: Message, length: u64, now: Time) {
         if self.is_empty() {
             self.blocked_since = now;
             self.reported_without_op = false;
@@ -130,7 +130,7 @@ impl SendQueue {
             arrival,
         });
         if queue.list.len() == 1 {
-            queue.new_head(now, block_time);
+            queue.new_head(now);
         }
     }
 
@@ -156,11 +156,8 @@ impl SendQueue {
     /// Returns the class whose head is sent next, if `fits` finds credit for it.
     pub(super) fn next(&self, fits: impl Fn(&QueuedMessage) -> bool) -> Option<Class> {
         let (regular, oob) = (self.head(Class::Regular), self.head(Class::Oob));
-        let oob_is_older = match (regular, oob) {
-            (Some(r), Some(o)) => o.arrival < r.arrival,
-            (None, _) | (_, None) => false,
-        };
         if let Some(o) = oob {
+            let oob_is_older = regular.is_some_and(|r| o.arrival < r.arrival);
             if (oob_is_older || self.may_overtake(o.weight())) && fits(o) {
                 return Some(Class::Oob);
             }
@@ -172,19 +169,14 @@ impl SendQueue {
     }
 
     /// Removes the head of a class, and starts the wait of the next message.
-    pub(super) fn take(
-        &mut self,
-        class: Class,
-        now: Time,
-        block_time: Duration,
-    ) -> Option<QueuedMessage> {
+    pub(super) fn take(&mut self, class: Class, now: Time) -> Option<QueuedMessage> {
         let overtakes = match (class, self.head(Class::Regular), self.head(Class::Oob)) {
             (Class::Oob, Some(r), Some(o)) => r.arrival < o.arrival,
             (Class::Oob, _, _) | (Class::Regular, _, _) => false,
         };
         let queue = self.queue_mut(class);
         let taken = queue.list.pop_front()?;
-        queue.new_head(now, block_time);
+        queue.new_head(now);
         match class {
             Class::Regular => self.overtaken = 0,
             Class::Oob if overtakes => self.overtaken += taken.weight(),
@@ -199,32 +191,23 @@ impl SendQueue {
     }
 
     /// Schedules the next credit request `block_time` after the last one.
-    pub(super) fn schedule_next_request(&mut self, class: Class, block_time: Duration) {
-        self.queue_mut(class).request_at += block_time;
+    pub(super) fn schedule_next_request(&mut self, class: Class) {
+        let queue = self.queue_mut(class);
+        queue.request_at += queue.block_time;
     }
 
     /// Removes the message of operation `op`. If its first fragment is still queued, all its
     /// fragments are removed.
-    pub(super) fn withdraw(
-        &mut self,
-        op: OpId,
-        now: Time,
-        block_time: Duration,
-    ) -> Vec<QueuedMessage> {
+    pub(super) fn withdraw(&mut self, op: OpId, now: Time) -> Vec<QueuedMessage> {
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
             let of_op = |w: &QueuedMessage| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
             let Some(first) = queue.list.iter().position(of_op) else { continue };
-            let message_id = |w: &QueuedMessage| fragment_of(&w.msg).map(|(id, _)| id);
-            let fragmented_id = message_id(&queue.list[first]);
-            let rest = queue.list.iter().skip(first + 1);
-            let siblings = rest
-                .take_while(|w| fragmented_id.is_some() && message_id(w) == fragmented_id)
-                .count();
-            out.extend(queue.list.drain(first..=first + siblings));
+            let count = fragment_count(queue.list.range(first..).map(|w| &w.msg.wire));
+            out.extend(queue.list.drain(first..first + count));
             if first == 0 {
-                queue.new_head(now, block_time);
+                queue.new_head(now);
                 if class == Class::Regular {
                     self.overtaken = 0;
                 }
@@ -234,11 +217,7 @@ impl SendQueue {
     }
 
     /// Removes the messages that are valid only in the current view.
-    pub(super) fn take_view_bound(
-        &mut self,
-        now: Time,
-        block_time: Duration,
-    ) -> Vec<QueuedMessage> {
+    pub(super) fn take_view_bound(&mut self, now: Time) -> Vec<QueuedMessage> {
         let is_view_bound = |w: &QueuedMessage| w.msg.hints.contains(Hints::IN_THIS_VIEW);
         let mut out = Vec::new();
         for class in Class::ALL {
@@ -248,7 +227,7 @@ impl SendQueue {
                 core::mem::take(&mut queue.list).into_iter().partition(is_view_bound);
             queue.list = stays;
             if removes_head {
-                queue.new_head(now, block_time);
+                queue.new_head(now);
                 if class == Class::Regular {
                     self.overtaken = 0;
                 }

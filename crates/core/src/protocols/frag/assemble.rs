@@ -211,7 +211,7 @@ impl Assembler {
         };
         let sender = self.senders.entry(src).or_default();
         if super::is_cancellation(f, &m) && capabilities::is_rgroups(src) {
-            add(&mut self.freed, receipt);
+            receipt.add_to(&mut self.freed);
             sender.discard(f.id, &mut self.freed);
             return Ok(None);
         }
@@ -470,7 +470,7 @@ impl Sender {
     /// Removes all slots, and appends their withheld credit to `freed`.
     fn return_all_credit(&mut self, freed: &mut Vec<Consumed>) {
         let slots = core::mem::take(&mut self.slots).into_values().flatten();
-        slots.flat_map(|t| t.withheld).for_each(|c| add(freed, c));
+        slots.flat_map(|t| t.withheld).for_each(|c| c.add_to(freed));
     }
 
     /// Records a new unreliable message, and discards the oldest one at the limit.
@@ -501,8 +501,8 @@ impl Sender {
         let own = queue.iter().position(|t| t.serial == serial);
         let held_up = |at: &usize| queue.iter().take(*at).any(|t| t.holds_up(&queue[*at]));
         match own.filter(held_up) {
-            Some(at) => add(&mut queue[at].withheld, credit),
-            None => add(freed, credit),
+            Some(at) => credit.add_to(&mut queue[at].withheld),
+            None => credit.add_to(freed),
         }
     }
 
@@ -519,17 +519,17 @@ impl Sender {
         let Some(queue) = self.slots.get_mut(&class) else { return };
         if let Some(at) = queue.iter().position(|t| t.serial == serial) {
             let withheld = queue.remove(at).map(|t| t.withheld).unwrap_or_default();
-            withheld.into_iter().for_each(|c| add(freed, c));
+            withheld.into_iter().for_each(|c| c.add_to(freed));
         }
         for slot in queue.iter_mut() {
-            slot.withheld.drain(..).for_each(|c| add(freed, c));
+            slot.withheld.drain(..).for_each(|c| c.add_to(freed));
             if slot.state != SlotState::Incomplete {
                 break;
             }
         }
         if let Some(mut newest) = queue.pop_back() {
             if !queue.iter().any(|earlier| earlier.holds_up(&newest)) {
-                newest.withheld.drain(..).for_each(|c| add(freed, c));
+                newest.withheld.drain(..).for_each(|c| c.add_to(freed));
             }
             queue.push_back(newest);
         }
@@ -597,12 +597,5 @@ impl Assembly {
             _ => Body::Bytes(Some(payload)),
         };
         Some(first)
-    }
-}
-
-/// Appends `c` to `list`, merging it into the last entry if possible.
-pub(super) fn add(list: &mut Vec<Consumed>, c: Consumed) {
-    if !list.last_mut().is_some_and(|last| last.absorb(&c)) {
-        list.push(c);
     }
 }

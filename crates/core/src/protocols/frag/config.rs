@@ -4,8 +4,9 @@ use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
 
 /// A fragmentation protocol of JGroups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Variant {
+    #[default]
     Frag2,
     /// The header also has the length of the message and the offset of the fragment.
     Frag3,
@@ -14,14 +15,6 @@ pub(super) enum Variant {
 }
 
 impl Variant {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Variant::Frag2 => "FRAG2",
-            Variant::Frag3 => "FRAG3",
-            Variant::Frag4 => "FRAG4",
-        }
-    }
-
     pub(super) fn id(self) -> ProtId {
         match self {
             Variant::Frag2 => ProtId::FRAG2,

@@ -16,7 +16,6 @@
 
 mod assemble;
 mod config;
-mod invariants;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -26,7 +25,6 @@ pub(crate) use split::is_cancellation;
 
 use crate::stack::query::StreamPosition;
 use crate::stack::size;
-use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
 use crate::wire::Hints;
 use crate::{
@@ -37,7 +35,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 pub(crate) use assemble::LARGE_REPETITION;
-use assemble::{Assembler, LastFragment, Route, add};
+use assemble::{Assembler, LastFragment, Route};
 use config::Variant;
 
 /// The path MTU never reduces fragments below this many bytes. Headers that leave less space than
@@ -45,7 +43,7 @@ use config::Variant;
 const MIN_PATH_FRAGMENT: usize = 512;
 
 /// The fragmentation layer: fragments large outgoing messages and reassembles incoming ones.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Frag2 {
     variant: Variant,
     frag_size: usize,
@@ -89,13 +87,8 @@ impl Frag2 {
         Self {
             variant: config.variant,
             frag_size: usize::try_from(config.frag_size.0).unwrap_or(usize::MAX).max(1),
-            wrapping_overhead: 0,
             next_id: 1,
-            sending: BTreeMap::new(),
-            loopback_originals: BTreeMap::new(),
-            assembler: Assembler::default(),
-            fragments_sent: 0,
-            fragments_received: 0,
+            ..Self::default()
         }
     }
 
@@ -130,7 +123,7 @@ impl Frag2 {
             let credit = Consumed::one(src, m.receipt);
             let Some(f) = header.fragment() else {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
-                add(&mut self.assembler.freed, credit);
+                credit.add_to(&mut self.assembler.freed);
                 continue;
             };
             self.fragments_received += 1;
@@ -159,7 +152,7 @@ impl Frag2 {
                 Ok(None) => {}
                 Err(why) => {
                     cx.drop_from_peer(why, Some(src));
-                    add(&mut self.assembler.freed, credit);
+                    credit.add_to(&mut self.assembler.freed);
                 }
                 Ok(Some(whole)) => {
                     if own {
@@ -177,7 +170,6 @@ impl Frag2 {
 impl Protocol for Frag2 {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(self.variant.id()),
             interests: Interests {
                 down: Traffic::Both,
                 events: true,
@@ -187,7 +179,7 @@ impl Protocol for Frag2 {
             },
             provides: &[Facility::Fragmentation],
             needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
-            ..Spec::new(self.variant.name())
+            ..Spec::jgroups(self.variant.id())
         }
     }
 
@@ -269,13 +261,11 @@ impl Protocol for Frag2 {
             (Awaited::Last(cancellation), Err(_)) => cx.send_down(cancellation),
             _ => {}
         }
-        if let Some(token) = token {
-            cx.resolve(token, result);
-        }
+        cx.resolve_if_awaited(token, result);
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        if batch.header_ids().intersects(ProtIdSet::of(self.variant.id())) {
+        if batch.may_have(self.variant.id()) {
             self.reassemble(batch, cx);
         }
     }
@@ -286,9 +276,7 @@ impl Protocol for Frag2 {
             // reliable layers and can no longer be withdrawn.
             self.sending.retain(|_, send| {
                 let is_begun = matches!(send.awaited, Awaited::Last(_));
-                if let Some(token) = send.token.take_if(|_| is_begun) {
-                    cx.resolve(token, Ok(()));
-                }
+                cx.resolve_if_awaited(send.token.take_if(|_| is_begun), Ok(()));
                 !is_begun
             });
             let local = cx.local();
@@ -321,11 +309,9 @@ impl Protocol for Frag2 {
             passed_up.is_some_and(|seqno| seqno < last)
                 || cx.ask_above(|reply| Query::HeldForView(of, reply)).unwrap_or(false)
         });
-        let arrived = |of, LastFragment { multicast, seqno }| match cx
-            .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })
-        {
-            Some(delivered) => delivered.wrapping_sub(seqno) >= 0,
-            _ => true,
+        let arrived = |of, LastFragment { multicast, seqno }| {
+            let delivered = cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply });
+            delivered.is_none_or(|delivered| delivered.wrapping_sub(seqno) >= 0)
         };
         let interrupted = |Route { position, sequencer }| {
             sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
@@ -364,6 +350,13 @@ impl Protocol for Frag2 {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        for id in self.sending.keys().chain(self.loopback_originals.keys()) {
+            check.require(*id < self.next_id, "the next message id is unused");
+        }
+        if check.is_at_rest() {
+            check.empty(self.sending.len(), "pending sends");
+            check.empty(self.loopback_originals.len(), "originals that await loopback");
+            check.empty(self.assembler.messages() as usize, "incomplete messages");
+        }
     }
 }

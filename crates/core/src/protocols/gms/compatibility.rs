@@ -76,7 +76,7 @@ impl MergeCandidates {
             self.extend(view);
             return true;
         };
-        let (now, from) = (cx.now, cx.group().addresses.physical(member));
+        let (now, from) = (cx.now, cx.address_of(member));
         cx.foreign_traffic().incompatible_group(&difference, now, from);
         false
     }

@@ -14,8 +14,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{self, Address, Flags, ProtId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Message, Query, StabilityEvent, Time,
-    Uuid, View, ViewId,
+    Cx, Digest, Dir, DropReason, MembershipEvent, Message, Query, StabilityEvent, Time, Uuid, View,
+    ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -36,17 +36,10 @@ const JOIN_DEFERRAL: Duration = Duration::from_secs(5);
 pub(super) struct AckRound {
     pub(super) view: ViewId,
     /// The members that have not acknowledged the view.
-    missing: BTreeSet<Uuid>,
+    pub(super) missing: BTreeSet<Uuid>,
     /// The delay between the last transmission of the view and the next.
     resend_after: Duration,
     give_up_at: Time,
-}
-
-impl AckRound {
-    /// Returns the number of outstanding acknowledgements.
-    pub(super) fn missing(&self) -> usize {
-        self.missing.len()
-    }
 }
 
 impl Gms {
@@ -152,10 +145,7 @@ impl Gms {
             // Acknowledgements may still correct the digest. The joiner repeats its request.
             return;
         }
-        let mut digest = match &self.view_start_digest {
-            Some(view_start_digest) => Some(view_start_digest.clone()),
-            None => self.digest_for(&view, &[], cx),
-        };
+        let mut digest = self.view_start_digest.clone().or_else(|| self.digest_for(&view, &[], cx));
         let own_first = self.joiner_digests.get(&joiner).map(Arc::as_ref);
         let first = self.admissions.digest_of(joiner).or(own_first);
         if let (Some(digest), Some(first)) = (&mut digest, first) {
@@ -343,11 +333,8 @@ impl Gms {
 
     /// Returns the event that suspends STABLE during a view change. Messages that the view's digest
     /// refers to must not be purged before the members that need them have them.
-    pub(super) fn suspend_stable_for_view(&self) -> Event {
-        Event::Stability(StabilityEvent::SuspendStable(
-            Suspension::View,
-            self.config.view_ack_collection_timeout * 2,
-        ))
+    pub(super) fn suspend_stable_for_view(&self) -> StabilityEvent {
+        StabilityEvent::SuspendStable(Suspension::View, self.config.view_ack_collection_timeout * 2)
     }
 
     /// Ends the wait for acknowledgements, whether or not all have arrived.

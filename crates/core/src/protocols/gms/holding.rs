@@ -29,14 +29,14 @@ pub(crate) fn cost(m: &Message) -> u64 {
 }
 
 /// Limits on held messages, in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
     pub(super) per_sender: u64,
     pub(super) total: u64,
 }
 
 /// Unicasts that are held until a view contains their sender.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct NonMemberUnicasts {
     limits: Limits,
     senders: BTreeMap<Uuid, SenderQueue>,
@@ -120,18 +120,9 @@ impl NonMemberUnicasts {
 
     /// Drops the messages of senders whose timeout has expired and returns their number.
     pub(super) fn expire(&mut self, now: Time) -> usize {
-        let mut dropped = 0;
-        let mut freed = 0;
-        self.senders.retain(|_, queue| {
-            let keep = now.since(queue.since) < HOLD_TIMEOUT;
-            if !keep {
-                dropped += queue.batches.iter().map(Batch::len).sum::<usize>();
-                freed += queue.bytes;
-            }
-            keep
-        });
-        self.bytes -= freed;
-        dropped
+        let expired = self.senders.iter().filter(|(_, q)| now.since(q.since) >= HOLD_TIMEOUT);
+        let expired: Vec<Uuid> = expired.map(|(sender, _)| *sender).collect();
+        expired.into_iter().map(|sender| self.forget(sender)).sum()
     }
 
     /// Returns when [`NonMemberUnicasts::expire`] is next due.

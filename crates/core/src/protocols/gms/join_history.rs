@@ -45,7 +45,7 @@ pub(super) struct JoinHistory {
 }
 
 /// The latest discovery report about a member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Report {
     /// Whether the member has already joined a group.
     server: bool,
@@ -65,20 +65,14 @@ impl JoinHistory {
             if self.reports.len() >= MAX_REPORTS && !self.reports.contains_key(&f.member) {
                 continue;
             }
-            let claimed_coordinator_at = if f.first_hand {
-                f.coordinator.then_some(now)
-            } else {
-                self.reports.get(&f.member).and_then(|r| r.claimed_coordinator_at)
-            };
-            let claimed_member_at = match f.first_hand {
-                true => f.server.then_some(now),
-                false => self.reports.get(&f.member).and_then(|r| r.claimed_member_at),
-            };
-            let (server, coordinator, physical) = (f.server, f.coordinator, f.physical);
-            self.reports.insert(
-                f.member,
-                Report { server, coordinator, physical, claimed_coordinator_at, claimed_member_at },
-            );
+            let report = self.reports.entry(f.member).or_default();
+            report.server = f.server;
+            report.coordinator = f.coordinator;
+            report.physical = f.physical;
+            if f.first_hand {
+                report.claimed_coordinator_at = f.coordinator.then_some(now);
+                report.claimed_member_at = f.server.then_some(now);
+            }
         }
     }
 
@@ -168,7 +162,7 @@ impl JoinHistory {
         };
         let requests = format!("asked {method} {times} in {:.1?}", self.elapsed(cx.now));
         if self.reports.is_empty() {
-            let versions = cx.foreign_traffic_log().versions.iter();
+            let versions = cx.inner.foreign_traffic.versions.iter();
             let mut incompatible = versions.filter(|(v, _)| !cx.group().wire.accepts(**v));
             return match incompatible.next() {
                 Some((version, traffic)) => format!(

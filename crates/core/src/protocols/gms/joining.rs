@@ -62,14 +62,8 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 impl Gms {
     /// Starts a join on behalf of the application.
     pub(super) fn connect(&mut self, cx: &mut Cx<'_>) {
-        match self.role {
-            Role::Idle | Role::Left => {}
-            Role::Discovering
-            | Role::Pausing
-            | Role::Joining { .. }
-            | Role::Member
-            | Role::Coordinator
-            | Role::Leaving(_) => return,
+        if !matches!(self.role, Role::Idle | Role::Left) {
+            return;
         }
         self.reset(cx);
         self.join.begin(cx.now);

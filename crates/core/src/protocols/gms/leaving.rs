@@ -127,16 +127,11 @@ impl Gms {
 
     /// Redirects the leave request if a new view, suspicion or leave has changed the successor.
     pub(super) fn retarget_leave(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leaving(leave) = &self.role else { return };
-        match leave.phase {
-            LeavePhase::Requested { target, .. } if self.view.is_some() => {
-                if self.successor(cx.local()) != Some(target) {
-                    self.request_leave_from_successor(cx);
-                }
-            }
-            LeavePhase::FinishingView
-            | LeavePhase::Requested { .. }
-            | LeavePhase::Responding { .. } => {}
+        if let Role::Leaving(Leave { phase: LeavePhase::Requested { target, .. }, .. }) = self.role
+            && self.view.is_some()
+            && self.successor(cx.local()) != Some(target)
+        {
+            self.request_leave_from_successor(cx);
         }
     }
 
@@ -272,13 +267,7 @@ impl Gms {
                               a sender or could not exchange packets with another member";
                 cx.notify_app(AppEvent::Rejoining { reason: reason.into() });
             }
-            Role::Idle
-            | Role::Discovering
-            | Role::Pausing
-            | Role::Joining { .. }
-            | Role::Member
-            | Role::Coordinator
-            | Role::Left => cx.drop_from_peer(DropReason::Stale, Some(src)),
+            _ => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 

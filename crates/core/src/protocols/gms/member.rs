@@ -7,13 +7,11 @@ use super::payload::{DeltaError, ViewAnnouncement};
 use super::unrepaired::report_unrepaired_tails;
 use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
-#[cfg(feature = "mutants")]
-use crate::stack::mutants::Mutant;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
-    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Query, StabilityEvent,
-    Uuid, View, ViewChange,
+    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Mutant, Query,
+    StabilityEvent, Uuid, View, ViewChange,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -74,7 +72,6 @@ impl Gms {
                     Descent::Diverges => return cx.drop_from_peer(DropReason::Stale, Some(src)),
                 }
             }
-            #[cfg(feature = "mutants")]
             ViewAnnouncement::Delta(change) if cx.mutant(Mutant::DeltaOnWrongBase) => {
                 let Ok(view) = change.apply_unchecked(&current) else { return };
                 (view, None)
@@ -101,7 +98,6 @@ impl Gms {
             self.counters.views_refused += 1;
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        #[cfg(feature = "mutants")]
         if cx.mutant(Mutant::ViewSkipped) && view.id.id % 3 == 2 {
             return cx.send_down(payload::view_ack(src, view.id.id));
         }

@@ -53,11 +53,9 @@ pub(super) fn partitions(reports: &[(Uuid, View)], announced: &[(Uuid, ViewId)])
         let reporters = reported.iter().filter(|(_, v)| v.id == view.id).map(|(m, _)| *m);
         let reporters: BTreeSet<Uuid> = reporters.collect();
         let coordinator = view.coordinator();
-        let representative = match reporters.contains(&coordinator) {
-            true => Some(coordinator),
-            false => reporters.first().copied(),
+        let Some(&representative) = reporters.get(&coordinator).or(reporters.first()) else {
+            continue;
         };
-        let Some(representative) = representative else { continue };
         let others = view.members.iter().copied().filter(|m| *m != representative && here(m));
         let members = [representative].into_iter().chain(others).collect();
         partitions.push(Partition { representative, members, view: (*view).clone() });

@@ -122,14 +122,11 @@ impl Gms {
                 cx.send_down(payload::merge_request(p.representative, &id, local, members));
             }
         }
+        let representatives = partitions.iter().map(|p| p.representative);
         let lead = MergeLeader {
-            awaited: partitions.iter().map(|p| p.representative).collect(),
+            awaited: representatives.clone().collect(),
             responses: BTreeMap::new(),
-            requested: partitions
-                .iter()
-                .map(|p| p.representative)
-                .filter(|s| *s != local)
-                .collect(),
+            requested: representatives.filter(|s| *s != local).collect(),
             until: cx.now + self.config.merge_timeout,
         };
         self.contribute(id, local, &own, Some(lead), cx);
@@ -207,15 +204,11 @@ impl Gms {
         if let Some(mut candidates) = self.view.as_deref().map(MergeCandidates::new) {
             lead.responses.retain(|_, (view, _)| candidates.admit(view, cx));
         }
-        let above = self.highest_id;
-        let enough = lead.responses.len() >= 2 && lead.responses.contains_key(&local);
-        let result = enough
-            .then(|| {
-                merge_plan::combine(local, &lead.responses, above, |m| {
-                    self.requests.is_departing(m)
-                })
-            })
-            .flatten();
+        if !lead.responses.contains_key(&local) {
+            return self.cancel_merge(cx);
+        }
+        let is_departing = |m| self.requests.is_departing(m);
+        let result = merge_plan::combine(local, &lead.responses, self.highest_id, is_departing);
         let Some((view, digest)) = result else { return self.cancel_merge(cx) };
         for m in &lead.requested {
             let (id, responded) = (&merging.id, lead.responses.contains_key(m));
@@ -278,9 +271,8 @@ impl Gms {
 
     /// Handles MERGE_REQ, with which the merge leader requests the local partition's contribution.
     fn receive_merge_request(&mut self, src: Uuid, id: &MergeId, msg: &Message, cx: &mut Cx<'_>) {
-        match &self.merging {
-            Some(m) if m.id == *id => return cx.drop_from_peer(DropReason::Duplicate, Some(src)),
-            Some(_) | None => {}
+        if self.merging.as_ref().is_some_and(|m| m.id == *id) {
+            return cx.drop_from_peer(DropReason::Duplicate, Some(src));
         }
         let busy = self.merging.is_some() || self.pending.is_some();
         let able = matches!(self.role, Role::Member | Role::Coordinator);

@@ -30,7 +30,6 @@ mod compatibility;
 mod coordinator;
 mod eviction;
 mod holding;
-mod invariants;
 mod join_history;
 mod joining;
 mod leave_responses;
@@ -67,7 +66,6 @@ pub(crate) use self::synchrony::is_synchronous;
 use self::view_recovery::ViewRecovery;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::ByteSize;
-use crate::types::batch::ProtIdSet;
 use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
@@ -137,13 +135,16 @@ attributes! {
 
 /// The membership state of this member. The installed view decides between [`Role::Member`] and
 /// [`Role::Coordinator`].
-#[derive(Debug)]
+#[derive(Debug, Default, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 enum Role {
     /// Not connected.
+    #[default]
     Idle,
     /// Discovery is running. The [`JOIN`] timer bounds this state and the next two.
     Discovering,
     /// Waiting to repeat discovery, which found no coordinator to join.
+    #[strum(serialize = "waiting for other joiners")]
     Pausing,
     /// A join request was sent to `coordinator`.
     Joining { coordinator: Uuid },
@@ -174,7 +175,7 @@ const VIEW_RECOVERY: TimerKey = TimerKey(6);
 const EVICT: TimerKey = TimerKey(7);
 
 /// The GMS protocol. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Gms {
     config: GmsConfig,
     role: Role,
@@ -258,51 +259,12 @@ impl Gms {
     pub fn new(config: GmsConfig) -> Self {
         let limits =
             Limits { per_sender: config.max_held_bytes.0, total: config.max_held_bytes_total.0 };
-        Self {
-            config,
-            role: Role::Idle,
-            view: None,
-            pending: None,
-            join: JoinHistory::default(),
-            requests: Requests::default(),
-            leave_responses: LeaveResponses::default(),
-            evictions: Vec::new(),
-            merges: MergeHistory::default(),
-            acks: None,
-            merging: None,
-            merge_counter: 0,
-            merge_expected_until: Time::ZERO,
-            held: NonMemberUnicasts::new(limits),
-            excluded: Vec::new(),
-            voluntary_leavers: Vec::new(),
-            joiner_digests: BTreeMap::new(),
-            admissions: Admissions::default(),
-            view_start_digest: None,
-            unsynchronized: None,
-            deferred_joiners: BTreeSet::new(),
-            blockers: BTreeSet::new(),
-            highest_id: 0,
-            full_view_sent: false,
-            view_requested_at: None,
-            recovery: ViewRecovery::default(),
-            view_retransmitted: false,
-            counters: Counters::default(),
-        }
+        Self { config, held: NonMemberUnicasts::new(limits), ..Self::default() }
     }
 
     fn enter(&mut self, role: Role, cx: &mut Cx<'_>) {
-        let state = match &role {
-            Role::Idle => "idle",
-            Role::Discovering => "discovering",
-            Role::Pausing => "waiting for other joiners",
-            Role::Joining { .. } => "joining",
-            Role::Member => "member",
-            Role::Coordinator => "coordinator",
-            Role::Leaving(_) => "leaving",
-            Role::Left => "left",
-        };
         if core::mem::discriminant(&role) != core::mem::discriminant(&self.role) {
-            cx.trace(|| Trace::Membership { state });
+            cx.trace(|| Trace::Membership { state: (&role).into() });
         }
         self.role = role;
     }
@@ -391,10 +353,7 @@ impl Gms {
     }
 
     fn schedule_expiry(&self, cx: &mut Cx<'_>) {
-        match self.held.expires_at() {
-            Some(at) => cx.arm(HELD, at),
-            None => cx.disarm(HELD),
-        }
+        cx.set_timer(HELD, self.held.expires_at());
     }
 
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
@@ -431,7 +390,6 @@ impl Gms {
 impl Protocol for Gms {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(ProtId::GMS),
             interests: Interests {
                 up: Traffic::Both,
                 events: true,
@@ -444,7 +402,7 @@ impl Protocol for Gms {
                 Facility::ReliableMulticast,
                 Facility::ReliableUnicast,
             ],
-            ..Spec::new("GMS")
+            ..Spec::jgroups(ProtId::GMS)
         }
     }
 
@@ -461,7 +419,7 @@ impl Protocol for Gms {
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let non_member = !self.is_member(batch.src);
-        if batch.header_ids().intersects(ProtIdSet::of(ProtId::GMS)) {
+        if batch.may_have(ProtId::GMS) {
             self.split(batch, cx);
         } else if self.defers_batch(batch) {
             batch.take_all().into_iter().for_each(|m| self.defer_until_view(batch.src, m));
@@ -488,69 +446,55 @@ impl Protocol for Gms {
                 // The layers below must see `Connect` before they are asked to find members.
                 cx.raise(Dir::Down, MembershipEvent::Connect);
                 self.connect(cx);
-                Flow::Stop
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 cx.raise(Dir::Down, MembershipEvent::Disconnect);
                 self.disconnect(cx);
-                Flow::Stop
             }
             (
                 Dir::Up,
                 Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }),
-            ) => {
-                self.found(members, cx);
-                Flow::Stop
-            }
+            ) => self.found(members, cx),
             (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 self.blockers.retain(|m| !list.iter().any(|s| s.member == *m));
                 self.suspect(list, cx);
-                Flow::Pass
+                return Flow::Pass;
             }
             (Dir::Up, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 list.iter().for_each(|m| self.requests.unsuspect(*m));
-                Flow::Pass
+                return Flow::Pass;
             }
-            (_, Event::Membership(MembershipEvent::Exclude(list))) => {
-                self.exclude(list, cx);
-                Flow::Stop
-            }
+            (_, Event::Membership(MembershipEvent::Exclude(list))) => self.exclude(list, cx),
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.abandon_evictions(Some(*op), &cause.refusal(Vec::new), cx);
-                Flow::Pass
+                return Flow::Pass;
             }
             (Dir::Up, Event::Ack(crate::AckEvent::ReceiptRequestDue(to))) => {
-                cx.send_down(payload::receipt_request(*to));
-                Flow::Stop
+                cx.send_down(payload::receipt_request(*to))
             }
             (Dir::Up, Event::Membership(MembershipEvent::NewerView(from))) => {
-                self.on_newer_view(*from, cx);
-                Flow::Stop
+                self.on_newer_view(*from, cx)
             }
             (Dir::Up, Event::Flush(FlushEvent::Repaired { view, agreed })) => {
-                self.on_tail_repair_finished(*view, *agreed, cx);
-                Flow::Stop
+                self.on_tail_repair_finished(*view, *agreed, cx)
             }
             (Dir::Down, Event::Flush(FlushEvent::DeliveredInAnotherView)) => {
                 if let Some(view) = self.view.clone().filter(|v| is_synchronous(v)) {
                     self.report_not_synchronous(view.id, cx);
                 }
-                Flow::Stop
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewBlockedBy(members))) => {
-                self.suspect_blockers(members, cx);
-                Flow::Stop
+                self.suspect_blockers(members, cx)
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewMissingAt(members))) => {
                 members.iter().for_each(|m| self.send_full_view(*m, None, cx));
-                Flow::Stop
             }
             (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, announced })) => {
-                self.merge(views, announced, cx);
-                Flow::Stop
+                self.merge(views, announced, cx)
             }
-            _ => Flow::Pass,
+            _ => return Flow::Pass,
         }
+        Flow::Stop
     }
 
     fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
@@ -608,7 +552,7 @@ impl Protocol for Gms {
         out("num_members", members as u64);
         out("is_coord", u64::from(matches!(self.role, Role::Coordinator)));
         out("view_handler_size", self.requests.len() as u64);
-        out("missing_acks", self.acks.as_ref().map_or(0, |a| a.missing() as u64));
+        out("missing_acks", self.acks.as_ref().map_or(0, |a| a.missing.len() as u64));
         out("merge_in_progress", u64::from(self.merging.is_some()));
         out("join_attempts", c.join_attempts);
         out("merges_started", c.merges_started);
@@ -627,6 +571,48 @@ impl Protocol for Gms {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        check.view(self.view.as_deref());
+        let published = check.group().pending_view.as_ref().map(|view| view.id);
+        check.require(
+            published == self.pending.as_ref().map(|p| p.view().id),
+            "all layers see the pending view",
+        );
+        let is_joining =
+            matches!(self.role, Role::Discovering | Role::Pausing | Role::Joining { .. });
+        check.timer(is_joining, JOIN, "the join");
+        check.timer(matches!(self.role, Role::Leaving(_)), LEAVE, "the leave");
+        check.timer(self.acks.is_some(), ACKS, "view acknowledgements");
+        check.timer(self.merging.is_some(), MERGE, "the merge");
+        check.timer(self.held.bytes() > 0, HELD, "unicasts of non-members");
+        check.timer(!self.evictions.is_empty(), EVICT, "evictions");
+        if let Some(view) = &self.view {
+            let local = check.group().local;
+            check.require(view.contains(local), "the view contains this member");
+            check.require(view.id.id <= self.highest_id, "no view exceeds the highest view number");
+            if matches!(self.role, Role::Member | Role::Coordinator) {
+                let is_coordinator = matches!(self.role, Role::Coordinator);
+                check.require(
+                    is_coordinator == (view.coordinator() == local),
+                    "the role matches the view",
+                );
+            }
+            if let Some(pending) = &self.pending {
+                check.require(
+                    pending.view().id.id > view.id.id,
+                    "a pending view is newer than the installed one",
+                );
+            }
+        }
+        if check.is_at_rest() {
+            check.require(self.pending.is_none(), "no view is pending");
+            check.require(self.acks.is_none(), "the view is acknowledged");
+            check.require(self.merging.is_none(), "no merge is running");
+            check.require(self.held.bytes() == 0, "no unicast is held");
+            check.empty(self.requests.len(), "membership requests");
+            check.empty(self.joiner_digests.len(), "digests of joiners");
+            check.empty(self.deferred_joiners.len(), "deferred joiners");
+            check.empty(self.blockers.len(), "blockers of a view");
+            check.empty(self.evictions.len(), "evictions");
+        }
     }
 }

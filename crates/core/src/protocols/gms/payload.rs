@@ -4,6 +4,7 @@
 use super::ancestry::with_origin;
 use crate::types::capabilities;
 use crate::types::extension::Extension;
+use crate::types::message::gms_header as header;
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{
@@ -19,10 +20,6 @@ use bytes::BytesMut;
 /// Exclusive upper bound on accepted view numbers, so that a peer cannot send a number so high that
 /// later ones would overflow.
 const MAX_VIEW_ID: u64 = 1 << 62;
-
-fn header(kind: GmsKind) -> GmsHeader {
-    GmsHeader { kind, member: None, merge_id: None, merge_rejected: false }
-}
 
 fn message(to: Option<Uuid>, header: GmsHeader, body: Body, flags: Flags) -> Message {
     let dest = to.map(Into::into);
@@ -323,13 +320,8 @@ pub(super) fn read_view(body: &Body) -> Option<ViewAnnouncement> {
 
 /// Decodes a view and the digest of its members, as exchanged in a merge.
 pub(super) fn read_merge_data(body: &Body) -> Option<(View, Digest)> {
-    match read_view(body)? {
-        ViewAnnouncement::Full(view, digest) => {
-            let digest = digest?;
-            digest.covers(&view).then_some((view, digest))
-        }
-        ViewAnnouncement::Delta(_) => None,
-    }
+    let ViewAnnouncement::Full(view, Some(digest)) = read_view(body)? else { return None };
+    digest.covers(&view).then_some((view, digest))
 }
 
 /// Decodes a digest without a view and returns the entry of `member`.

@@ -14,8 +14,8 @@ use crate::types::capabilities;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{ProtId, SeqnoPair};
 use crate::{
-    Batch, Cx, Dir, FlushEvent, GroupChange, MembershipEvent, Message, Uuid, View, ViewChange,
-    ViewId,
+    Batch, Cx, Dir, FlushEvent, GroupChange, MembershipEvent, Message, Mutant, Uuid, View,
+    ViewChange, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -41,10 +41,7 @@ pub(super) struct PendingView {
 impl PendingView {
     /// Returns the number of digests that are kept with the view.
     pub(super) fn digests(&self) -> u64 {
-        match &self.windows {
-            ReceiveWindowUpdate::MatchView => 0,
-            ReceiveWindowUpdate::Set(_) | ReceiveWindowUpdate::Merge(_) => 1,
-        }
+        u64::from(!matches!(self.windows, ReceiveWindowUpdate::MatchView))
     }
 
     /// Returns whether the view change is synchronous.
@@ -112,8 +109,7 @@ impl Gms {
         if self.view.is_some() && is_synchronous(view) {
             return true;
         }
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::TailsNotRepaired) {
+        if cx.mutant(Mutant::TailsNotRepaired) {
             return false;
         }
         let local = cx.local();
@@ -138,9 +134,8 @@ impl Gms {
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();
         let mut waiting = Vec::new();
-        #[cfg(feature = "mutants")]
         if let Some(old) = &replaced
-            && cx.mutant(crate::stack::mutants::Mutant::ReplacedViewInstalled)
+            && cx.mutant(Mutant::ReplacedViewInstalled)
         {
             self.install(&old.view, ReceiveWindowUpdate::MatchView, None, cx);
         }

@@ -12,7 +12,9 @@ use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
 use crate::wire::{Extension, MergeId, SeqnoPair};
-use crate::{Cx, Digest, Dir, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid, View};
+use crate::{
+    Cx, Digest, Dir, DropReason, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid, View,
+};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -166,8 +168,7 @@ impl Gms {
                 None => return self.cancel_merge(cx),
             }
         }
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::SilentMergedIn) {
+        if cx.mutant(Mutant::SilentMergedIn) {
             let silent = view.members.iter().filter(|m| digest.get(**m).is_none());
             let silent: Vec<Uuid> = silent.copied().collect();
             silent.into_iter().for_each(|m| digest.set(m, SeqnoPair::default()));
@@ -188,16 +189,13 @@ impl Gms {
         if !from_leader || !self.in_group() || self.pending.is_some() {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        let newer = |v: &View| self.view.as_deref().is_some_and(|own| own.id.id < v.id.id);
+        let Some(own) = self.view.clone() else { return };
+        let newer = |v: &View| own.id.id < v.id.id;
         let local = cx.local();
         match payload::read_merge_data(&msg.body) {
             Some((view, digest)) if view.contains(local) && view.is_merge() && newer(&view) => {
                 // A JGroups leader merges partitions without comparing their stacks.
-                match self
-                    .view
-                    .as_deref()
-                    .is_some_and(|own| MergeCandidates::new(own).admit(&view, cx))
-                {
+                match MergeCandidates::new(&own).admit(&view, cx) {
                     true => self.install_merged(Arc::new(view), digest, cx),
                     false => self.cancel_merge(cx),
                 }
@@ -230,12 +228,6 @@ impl Gms {
 
 /// Returns this member's own digest entry: its highest delivered and received seqnos.
 fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
-    let local = cx.local();
-    let entry = match cx.ask_below(|reply| Query::DigestOf(local, reply)) {
-        Some(d) => d.get(local),
-        _ => None,
-    };
-    #[cfg(feature = "mutants")]
-    let entry = entry.map(|e| crate::stack::mutants::merge_digest(e, cx));
-    entry
+    let entry = cx.ask_below(|reply| Query::DigestOf(cx.local(), reply))?.get(cx.local())?;
+    Some(crate::stack::mutants::merge_digest(entry, cx))
 }

@@ -15,13 +15,9 @@ use alloc::vec::Vec;
 /// creator, and its own creator is the first remaining member of `ours`. The successor may detect
 /// the failure before this member does.
 fn succeeds(announced: &ViewAnnouncement, ours: &View) -> bool {
-    match announced {
-        ViewAnnouncement::Full(view, _) => {
-            let first = ours.members.iter().find(|m| view.contains(**m));
-            !view.contains(ours.id.creator) && first == Some(&view.id.creator)
-        }
-        ViewAnnouncement::Delta(_) => false,
-    }
+    let ViewAnnouncement::Full(view, _) = announced else { return false };
+    let first = ours.members.iter().find(|m| view.contains(**m));
+    !view.contains(ours.id.creator) && first == Some(&view.id.creator)
 }
 
 impl Gms {

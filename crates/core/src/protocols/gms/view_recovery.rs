@@ -49,9 +49,7 @@ impl Gms {
             return;
         }
         self.recovery.source = Some(from);
-        if cx.armed(VIEW_RECOVERY).is_none() {
-            cx.arm(VIEW_RECOVERY, cx.now + self.recovery.backoff.unwrap_or(GRACE));
-        }
+        cx.arm_if_idle(VIEW_RECOVERY, cx.now + self.recovery.backoff.unwrap_or(GRACE));
     }
 
     /// Continues alone if other members of the local view have had a newer view for so long that

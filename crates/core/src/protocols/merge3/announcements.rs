@@ -150,7 +150,7 @@ impl Merge3 {
             return;
         }
         for (member, address) in self.probe.take_due(cx.now, FANOUT) {
-            if let Some(at) = cx.group().addresses.physical(member).or(address) {
+            if let Some(at) = cx.address_of(member).or(address) {
                 cx.learn(member, None, Some(at));
                 self.send_info(member, cx);
             }
@@ -163,9 +163,7 @@ impl Merge3 {
         };
         let pause = cx.rng().duration(PROBE_INTERVAL.0, PROBE_INTERVAL.1);
         let at = due.max(cx.now + pause);
-        if cx.armed(PROBE).is_none_or(|armed| at < armed) {
-            cx.arm(PROBE, at);
-        }
+        cx.arm_by(PROBE, at);
     }
 
     /// Schedules the coordinator's next search for other groups, if it is alone or if no joiner can

@@ -27,7 +27,6 @@ mod tests;
 use self::lost_member_probe::LostMemberProbe;
 use super::storm::StormDetector;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::types::batch::ProtIdSet;
 use crate::wire::header::Merge3Header;
 use crate::wire::{Address, Body, Decode, Encode, Header, ProtId, Reader, Writer};
 use crate::{
@@ -37,7 +36,6 @@ use crate::{
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -156,7 +154,7 @@ impl Merge3 {
             Merge3Header::ViewRequest => {
                 if let Some(view) = cx.group().view.clone() {
                     let dest = Some(src.into());
-                    cx.send_down(message(dest, Merge3Header::ViewResponse, body_of(&view)));
+                    cx.send_down(message(dest, Merge3Header::ViewResponse, encode_view(&view)));
                 }
             }
             Merge3Header::ViewResponse => self.receive_view(src, body, cx),
@@ -201,9 +199,7 @@ impl Merge3 {
         // other view is taken to be outdated, so this member leads regardless of the UUIDs.
         let leads = local < id.creator || own.contains(id.creator) || own.contains(src);
         let at = cx.now + if leads { LEADER_CHECK_DELAY } else { FALLBACK_CHECK_DELAY };
-        if cx.armed(EXTRA_CHECK).is_none_or(|armed| at < armed) {
-            cx.arm(EXTRA_CHECK, at);
-        }
+        cx.arm_by(EXTRA_CHECK, at);
     }
 
     /// Compares the announced view ids and requests the full views if they differ.
@@ -311,21 +307,14 @@ impl Merge3 {
     #[cold]
     fn extract_messages(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let mut taken: Vec<(Merge3Header, Body)> = Vec::new();
-        batch.retain(|m| match m.headers.remove(ProtId::MERGE3) {
-            Some(Header::Merge3(h)) => {
-                taken.push((*h, core::mem::take(&mut m.body)));
-                false
+        batch.retain(|m| {
+            match m.headers.remove(ProtId::MERGE3) {
+                Some(Header::Merge3(h)) if src != cx.local() => self.receive(src, *h, &m.body, cx),
+                Some(_) => {}
+                None => return true,
             }
-            Some(_) => false,
-            None => true,
+            false
         });
-        if src == cx.local() {
-            return;
-        }
-        for (h, body) in taken {
-            self.receive(src, h, &body, cx);
-        }
     }
 }
 
@@ -344,18 +333,13 @@ fn own_info(cx: &Cx<'_>) -> Merge3Header {
     }
 }
 
-/// Encodes the payload of VIEW_RSP: a presence byte and the view without subgroups.
-fn body_of(view: &View) -> Body {
-    Body::bytes(encode_view(view).freeze())
-}
-
 /// Like [`body_of`], but returns a buffer that can be extended.
-pub(super) fn encode_view(view: &View) -> BytesMut {
+pub(super) fn encode_view(view: &View) -> Body {
     let mut b = BytesMut::new();
     b.bool(true);
     let plain = wire::View { subgroups: None, ..view.to_wire() };
     plain.encode(&mut b);
-    b
+    Body::bytes(b.freeze())
 }
 
 /// Decodes the payload of VIEW_RSP. Ignores the subgroups that may follow a merged view.
@@ -370,12 +354,11 @@ pub(super) fn read_view(body: &Body) -> Option<View> {
 impl Protocol for Merge3 {
     fn spec(&self) -> Spec {
         Spec {
-            name: "MERGE3",
-            id: Some(ProtId::MERGE3),
             interests: Interests { up: Traffic::Multicast, events: true, ..Interests::default() },
             provides: &[Facility::MergeDetection],
             needs_below: &[Facility::Discovery],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(ProtId::MERGE3)
         }
     }
 
@@ -391,7 +374,7 @@ impl Protocol for Merge3 {
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        if batch.header_ids().intersects(ProtIdSet::of(ProtId::MERGE3)) {
+        if batch.may_have(ProtId::MERGE3) {
             self.extract_messages(batch, cx);
         }
         let non_member = batch.multicast && !batch.is_empty() && !cx.is_member(src);

@@ -4,6 +4,7 @@ use super::*;
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::{DiscoveryEvent, Found, MembershipEvent};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 /// Returns member 1, the coordinator of view 5 = {1, 2}.
 fn member(config: Merge3Config) -> TestStack {
@@ -98,7 +99,7 @@ fn prospective_leader_fetches_and_reports_views() {
     s.arrive(3, info(&view(7, &[3])));
     s.run(Duration::from_millis(1100));
     assert!(kinds(&s.sent()).contains(&"ask"));
-    let response = message(None, Merge3Header::ViewResponse, body_of(&view(7, &[3]))).wire;
+    let response = message(None, Merge3Header::ViewResponse, encode_view(&view(7, &[3]))).wire;
     s.arrive(3, wire::Message { dest: Some(id(1).into()), ..response });
     assert_eq!(merges(&s), 1);
 }
@@ -116,7 +117,7 @@ fn with_a_member_in_two_views() -> TestStack {
 }
 
 fn report_view(s: &mut TestStack, from: u64, v: &View) {
-    let response = message(None, Merge3Header::ViewResponse, body_of(v)).wire;
+    let response = message(None, Merge3Header::ViewResponse, encode_view(v)).wire;
     s.arrive(from, wire::Message { dest: Some(id(1).into()), ..response });
 }
 
@@ -139,7 +140,7 @@ fn transient_view_difference_causes_no_merge() {
     let mut s = member(Merge3Config::default());
     s.arrive(2, info(&view(4, &[1, 2])));
     s.run(Duration::from_millis(1100));
-    let response = message(None, Merge3Header::ViewResponse, body_of(&view(5, &[1, 2]))).wire;
+    let response = message(None, Merge3Header::ViewResponse, encode_view(&view(5, &[1, 2]))).wire;
     s.arrive(2, wire::Message { dest: Some(id(1).into()), ..response });
     s.run(Duration::from_secs(5));
     assert_eq!(merges(&s), 0);

@@ -65,7 +65,7 @@ impl Response {
         let with_body = |body| wire::Message::unicast(observer, body);
         match *self {
             Response::View(ref view) => {
-                let body = Body::bytes(merge3::encode_view(view).freeze());
+                let body = merge3::encode_view(view);
                 merge3::message(Some(observer.into()), Merge3Header::ViewResponse, body)
             }
             Response::Leader { round, leader } => {

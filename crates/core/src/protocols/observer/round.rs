@@ -221,7 +221,7 @@ impl Round {
             let others = [view.id.creator].into_iter().chain(leader.map(|(member, _)| member));
             let named = view.members.iter().copied().chain(others);
             let names = named.filter_map(|m| Some((m, cx.group().addresses.name(m)?.clone())));
-            let address = |m: &Uuid| Some((*m, cx.group().addresses.physical(*m)?));
+            let address = |m: &Uuid| Some((*m, cx.address_of(*m)?));
             let respondents =
                 self.members.iter().filter(|(_, p)| **p == Progress::Reported(view.id));
             Observation {

@@ -21,7 +21,7 @@ use crate::wire::{Flags, Hints, ProtId};
 use crate::{Batch, Consumed, Message, MessageRun, Pool, Receipt};
 
 /// The size of a send window and the receiver's acknowledgement threshold.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Capacity {
     /// Maximum number of messages in a window.
     pub(super) messages: u32,
@@ -67,7 +67,7 @@ pub(super) fn in_window(window: &Window) -> u64 {
 }
 
 /// The receiver's consumption and acknowledgement state for one sender.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct AckTracker {
     /// Identifies the current window in receipts, so that stale receipts are ignored.
     epoch: u32,
@@ -88,15 +88,7 @@ impl AckTracker {
     /// Creates the state for a window that is acknowledged up to `acked`. `epoch` distinguishes its
     /// receipts from those of earlier windows of the same sender.
     pub(super) fn new(epoch: u32, acked: i64) -> Self {
-        Self {
-            epoch,
-            unconsumed: 0,
-            unconsumed_bytes: 0,
-            granted: 0,
-            acked,
-            bytes: 0,
-            repeat: false,
-        }
+        Self { epoch, acked, ..Self::default() }
     }
 
     /// Counts each application message in `batch` as unconsumed and gives it a receipt, which the

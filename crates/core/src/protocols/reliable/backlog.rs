@@ -9,7 +9,7 @@
 //! NAKACK4 and UNICAST4 use the backlog. While it is full, the admission layer holds further sends
 //! until `FlowEvent::Writable`.
 
-use crate::protocols::flow::{FragmentRefusal, fragment_of};
+use crate::protocols::flow::{FragmentRefusal, fragment_count, fragment_of};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::{Hints, ProtId};
 use crate::{
@@ -174,8 +174,7 @@ impl Backlog {
         }
         if self.is_empty(dest) {
             self.blockings += 1;
-            let pool = self.pool;
-            cx.trace(|| Trace::Blocked { pool, by: by() });
+            cx.trace(|| Trace::Blocked { pool: self.pool, by: by() });
         }
         let msg = core::mem::take(msg);
         self.bytes += msg.length() as u64;
@@ -237,12 +236,8 @@ impl Backlog {
         for dest in self.queues.keys().copied().collect::<Vec<_>>() {
             let Some(queue) = self.queues.get_mut(&dest) else { continue };
             let Some(first) = queue.list.iter().position(|w| w.op() == Some(op)) else { continue };
-            let group = |w: &QueuedMessage| fragment_of(&w.msg).map(|(id, _)| id);
-            let fragmented_id = group(&queue.list[first]);
-            let rest = queue.list.iter().skip(first + 1);
-            let siblings =
-                rest.take_while(|w| fragmented_id.is_some() && group(w) == fragmented_id).count();
-            let taken: Vec<QueuedMessage> = queue.list.drain(first..=first + siblings).collect();
+            let count = fragment_count(queue.list.range(first..).map(|w| &w.msg.wire));
+            let taken: Vec<QueuedMessage> = queue.list.drain(first..first + count).collect();
             for mut w in taken {
                 self.forget(&w);
                 let reason = cause.refusal(|| by(dest));
@@ -260,13 +255,9 @@ impl Backlog {
         cx: &mut Cx<'_>,
     ) {
         let was_full = self.is_full();
-        let gone: Vec<Option<Uuid>> =
-            self.queues.keys().copied().filter(|d| refusal_for(*d).is_some()).collect();
-        for dest in gone {
-            let (Some(reason), Some(queue)) = (refusal_for(dest), self.queues.get_mut(&dest))
-            else {
-                continue;
-            };
+        for dest in self.queues.keys().copied().collect::<Vec<_>>() {
+            let Some(reason) = refusal_for(dest) else { continue };
+            let Some(queue) = self.queues.get_mut(&dest) else { continue };
             for mut w in core::mem::take(&mut queue.list) {
                 self.forget(&w);
                 cx.discard(&mut w.msg, reason.clone());
@@ -326,8 +317,7 @@ impl Backlog {
         if let Some(queue) = self.queues.get(&dest).filter(|l| l.list.is_empty()) {
             self.blocked_time += cx.now.since(queue.since);
             self.queues.remove(&dest);
-            let pool = self.pool;
-            cx.trace(|| Trace::Unblocked { pool });
+            cx.trace(|| Trace::Unblocked { pool: self.pool });
         }
         self.rearm(cx);
     }
@@ -341,11 +331,7 @@ impl Backlog {
     /// Arms [`REPORT`] for the oldest unreported queue head, or disarms it if there is none.
     fn rearm(&self, cx: &mut Cx<'_>) {
         let heads = self.queues.values().filter_map(|l| l.list.front());
-        match heads.filter(|w| !w.reported).map(|w| w.since + REPORT_AFTER).min() {
-            Some(at) if cx.armed(REPORT) != Some(at) => cx.arm(REPORT, at),
-            Some(_) => {}
-            None => cx.disarm(REPORT),
-        }
+        cx.set_timer(REPORT, heads.filter(|w| !w.reported).map(|w| w.since + REPORT_AFTER).min());
     }
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

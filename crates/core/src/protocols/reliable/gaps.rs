@@ -36,7 +36,7 @@ struct Requested {
 }
 
 /// Size limits for retransmission requests.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RequestLimits {
     /// Maximum span of one list, in sequence numbers.
     pub(crate) bits: u32,
@@ -267,13 +267,8 @@ fn list_of(ranges: &[(i64, i64)]) -> SeqnoList {
     };
     let mut list = SeqnoList::new(first.0, last.1.wrapping_sub(first.0) as u32 + 1);
     for (from, to) in ranges {
-        let mut seqno = *from;
-        loop {
-            list.insert(seqno);
-            if seqno == *to {
-                break;
-            }
-            seqno = seqno.wrapping_add(1);
+        for offset in 0..=to.wrapping_sub(*from) {
+            list.insert(from.wrapping_add(offset));
         }
     }
     list

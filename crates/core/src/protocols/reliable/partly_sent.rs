@@ -8,7 +8,7 @@
 use crate::protocols::frag::{LARGE_REPETITION, is_cancellation};
 use crate::wire::header::FragHeader;
 use crate::wire::{Flags, ProtId};
-use crate::{Cx, Message, Time, Uuid, ViewChange, wire};
+use crate::{Cx, Message, Mutant, Time, Uuid, ViewChange, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -100,10 +100,8 @@ impl PartlySentMessages {
     ///
     /// Unless the new receivers `need_all`, a paced repetition of an unordered message ends without
     /// them. Recurring joins could otherwise restart it forever.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn restart(&mut self, need_all: bool, cx: &Cx<'_>) -> Vec<Message> {
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated) {
+        if cx.mutant(Mutant::FragmentsNotRepeated) {
             return Vec::new();
         }
         let mut first_fragments = Vec::new();

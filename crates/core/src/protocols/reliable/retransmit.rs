@@ -83,7 +83,7 @@ impl RetransmitBudget {
 }
 
 /// The retransmission timers of one layer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RequestSchedule {
     /// The time between periodic rounds.
     interval: Duration,
@@ -242,11 +242,7 @@ pub(super) fn request(to: Address, id: ProtId, header: Header, list: SeqnoList) 
 
 /// Returns the sequence numbers in a retransmission request.
 pub(super) fn requested(m: &wire::Message) -> Option<&SeqnoList> {
-    match &m.body {
-        Body::Object(Some(o)) => match &**o {
-            Object::SeqnoList(list) => Some(list),
-            _ => None,
-        },
-        _ => None,
-    }
+    let Body::Object(Some(object)) = &m.body else { return None };
+    let Object::SeqnoList(list) = &**object else { return None };
+    Some(list)
 }

@@ -34,7 +34,7 @@ fn empty_segment() -> Segment {
 }
 
 /// Slots indexed by sequence number.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     /// The sequence number of the first slot of the first segment.
     base: i64,

@@ -187,9 +187,7 @@ impl SharedFields {
     pub(super) fn copy(&self, seqno: i64, stored: &StoredMessage) -> wire::Message {
         match stored {
             StoredMessage::Full(m) => wire::Message::clone(m),
-            StoredMessage::Plain { .. } | StoredMessage::Encoded { .. } => {
-                self.restore(seqno, stored.clone())
-            }
+            _ => self.restore(seqno, stored.clone()),
         }
     }
 

@@ -12,7 +12,6 @@ use super::coverage::Coverage;
 use super::jgroups::{ShortId, uses_envelope};
 use super::lane::Lane;
 use super::{ARRIVAL_NOTICE, Rsvp};
-use crate::types::batch::ProtIdSet;
 use crate::types::small_map::SmallMap;
 use crate::wire::envelope::{AckRequest, AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -86,7 +85,7 @@ impl Rsvp {
         let src = batch.src;
         let oob = batch.oob;
         let source = (src, batch.multicast);
-        if !batch.header_ids().intersects(ProtIdSet::of(ProtId::RSVP)) {
+        if !batch.may_have(ProtId::RSVP) {
             return self.track_messages(source, batch.messages_mut());
         }
         batch.retain(|m| {
@@ -189,9 +188,7 @@ impl Rsvp {
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = true;
                 self.acks.tracker.schedule_ack(lane, id, m.receipt.segment_id, coverage, cx.now);
-                if cx.armed(ARRIVAL_NOTICE).is_none() {
-                    cx.arm(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
-                }
+                cx.arm_if_idle(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
             }
         }
     }

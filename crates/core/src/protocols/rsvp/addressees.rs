@@ -74,15 +74,7 @@ impl Addressees {
     }
 
     pub(super) fn into_outcome(self, end: SyncEnd) -> SyncOutcome {
-        let mut outcome = SyncOutcome {
-            acknowledged: self.members,
-            left: Vec::new(),
-            failed: Vec::new(),
-            not_subscribed: Vec::new(),
-            by_stability: Vec::new(),
-            missing: Vec::new(),
-            end,
-        };
+        let mut outcome = SyncOutcome { acknowledged: self.members, end, ..SyncOutcome::default() };
         let mut statuses = self.statuses.into_iter();
         outcome.acknowledged.retain(|&member| {
             let status = statuses.next().expect("each member has a status");

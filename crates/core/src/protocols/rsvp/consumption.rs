@@ -58,7 +58,7 @@ pub(super) struct ConsumptionTracker {
 }
 
 /// Consecutive messages of one source whose consumption is counted together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Segment {
     /// The id by which receipts refer to the segment.
     segment_id: u32,
@@ -100,16 +100,7 @@ fn remove_finished(segments: &mut VecDeque<Segment>) {
 impl ConsumptionTracker {
     fn open(last_segment_id: &mut u32) -> Segment {
         *last_segment_id = last_segment_id.checked_add(1).unwrap_or(1);
-        Segment {
-            segment_id: *last_segment_id,
-            unconsumed: 0,
-            disposition: Disposition::Handled,
-            pending: AckList::new(),
-            open: true,
-            coverage: Coverage::default(),
-            latest: Coverage::default(),
-            overtaken: false,
-        }
+        Segment { segment_id: *last_segment_id, open: true, ..Segment::default() }
     }
 
     /// Counts `messages`, which are being passed to the application.

@@ -6,7 +6,7 @@
 //! itself (its own stream), and the sequencer multicasts the others (the sequencer's stream). A
 //! sender that uses both streams adds to each synchronous multicast its position (a sequence
 //! number) in the stream that does not carry that multicast, so that receivers can wait for both
-//! (docs/reference/wire-extensions.md).
+//! (docs/reference/wire-format.md).
 //!
 //! Positions in the sequencer's stream are comparable only within one term, which lasts until the
 //! coordinator changes or views merge.
@@ -16,7 +16,7 @@ use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
 use crate::wire::{Extension, Flags};
-use crate::{Cx, Message, Query, Uuid, ViewChange};
+use crate::{Cx, Message, Mutant, Query, Uuid, ViewChange};
 
 /// The last covered message in each stream of a sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,10 +51,8 @@ pub(super) struct StreamState {
 /// Only reliable at the end of a turn, when no batch is on its way up.
 pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
     let (of, multicast) = source;
-    let delivered = match cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply }) {
-        Some(n) => n.wrapping_sub(number) >= 0,
-        _ => true,
-    };
+    let last = cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply });
+    let delivered = last.is_none_or(|n| n.wrapping_sub(number) >= 0);
     delivered && !cx.ask_below(|reply| Query::HeldForView(of, reply)).unwrap_or(false)
 }
 
@@ -135,8 +133,7 @@ impl StreamState {
     /// Adds the position in the other stream to a synchronous multicast. The admission layer has
     /// held the message back until all earlier messages of that stream had sequence numbers.
     pub(super) fn add_other_stream_seqno(&self, m: &mut Message, cx: &Cx<'_>) {
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
+        if cx.mutant(Mutant::AckCoversOnePath) {
             return;
         }
         if !self.sent_unordered || cx.ask_below(|reply| Query::Sequencer(reply)).is_none() {

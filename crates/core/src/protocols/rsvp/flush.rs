@@ -374,10 +374,8 @@ impl Rsvp {
         for (to, number, step) in requests {
             self.send_step(to, number, step, cx);
         }
-        let next = self.flushes.started.values().map(|f| match f.until {
-            Some(until) => f.repeat_at.min(until),
-            None => f.repeat_at,
-        });
+        let next =
+            self.flushes.started.values().flat_map(|f| [Some(f.repeat_at), f.until]).flatten();
         if let Some(next) = next.min() {
             cx.arm(FLUSH, next);
         }

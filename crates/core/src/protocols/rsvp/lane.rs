@@ -6,6 +6,7 @@ use super::consumption::Source;
 use crate::types::capabilities::is_rgroups;
 use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
+use crate::types::signature::fnv1a;
 use crate::wire::route::{RouteFrame, RouteKind, same_route_len};
 use crate::{Cx, Message, MessageRun, RunFlow};
 
@@ -55,11 +56,6 @@ impl Lane {
             }
         }
     }
-}
-
-fn fnv1a(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
 impl Rsvp {

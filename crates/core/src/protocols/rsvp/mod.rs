@@ -14,7 +14,6 @@ mod addressees;
 mod consumption;
 mod coverage;
 mod flush;
-mod invariants;
 mod jgroups;
 mod lane;
 mod losses;
@@ -126,7 +125,6 @@ impl Rsvp {
 impl Protocol for Rsvp {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(ProtId::RSVP),
             interests: Interests {
                 down: Traffic::Both,
                 up: Traffic::Both,
@@ -139,7 +137,7 @@ impl Protocol for Rsvp {
             },
             provides: &[Facility::SyncSends],
             needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
-            ..Spec::new("RSVP")
+            ..Spec::jgroups(ProtId::RSVP)
         }
     }
 
@@ -166,9 +164,7 @@ impl Protocol for Rsvp {
         if self.queued.len() + 1 == MAX_QUEUED_COPIES {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
-        if let Some(caller) = copy.caller.take() {
-            cx.resolve(caller, result.clone());
-        }
+        cx.resolve_if_awaited(copy.caller.take(), result.clone());
         match result {
             Ok(()) => self.admitted(&copy, cx),
             Err(why) => self.refused(&copy, why, cx),
@@ -306,6 +302,26 @@ impl Protocol for Rsvp {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        check.timer(!self.syncs.is_empty(), REMIND, "reminders");
+        for (id, sync) in self.syncs.iter() {
+            check.require(*id <= self.last_id, "the next send id is unused");
+            check.timer(
+                sync.token.is_some() && sync.until.is_some(),
+                TimerKey(*id),
+                "the deadline of a send",
+            );
+        }
+        for id in &self.with_short_id {
+            check.require(self.syncs.contains_key(id), "a 16-bit id belongs to a pending send");
+        }
+        self.flushes.check_invariants(check);
+        self.acks.check_invariants(check);
+        if check.is_at_rest() {
+            check.empty(self.syncs.len(), "synchronous sends");
+            check.empty(self.queued.len(), "queued copies");
+            check.empty(self.probes.len(), "probes");
+            check.only_members(&self.unreported_failures, "the unreported failures");
+            self.losses.check_invariants(check);
+        }
     }
 }

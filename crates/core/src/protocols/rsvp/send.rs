@@ -99,9 +99,7 @@ impl Rsvp {
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);
         }
-        if cx.armed(REMIND).is_none() {
-            cx.arm(REMIND, repeat_at);
-        }
+        cx.arm_if_idle(REMIND, repeat_at);
 
         if !is_subset {
             let dest = msg.dest.as_ref().and_then(Address::uuid);

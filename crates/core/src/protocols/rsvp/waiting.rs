@@ -233,9 +233,7 @@ impl Rsvp {
         let token = sync.token.take();
         let is_unreported = token.is_none() || end == SyncEnd::Abandoned;
         if is_unreported && end != SyncEnd::Closed && sync.may_be_missed() {
-            if cx.armed(REMIND).is_none() {
-                cx.arm(REMIND, sync.repeat_at);
-            }
+            cx.arm_if_idle(REMIND, sync.repeat_at);
             let addressees = sync.addressees.clone();
             self.syncs.insert(id, PendingSync { phase: Phase::Detached, addressees, ..sync });
         }

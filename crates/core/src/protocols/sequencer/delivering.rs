@@ -14,8 +14,8 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
-    Message, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, ViewChange,
-    wire,
+    Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, View,
+    ViewChange, wire,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -271,8 +271,7 @@ impl Sequencer {
         // A JGroups sequencer that this view replaced may have ordered these messages before it
         // installed the view. Other members deliver such messages, so this member does too.
         let late = !capabilities::is_rgroups(src) && self.delivering.former.contains(&src);
-        #[cfg(feature = "mutants")]
-        let late = late || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
+        let late = late || cx.mutant(Mutant::EverybodyOrders);
         if is_sequencer || late {
             self.deliver_all(src, ordered, cx);
         } else if self.delivering.buffered_before_view() + ordered.len() <= MAX_BUFFERED_BEFORE_VIEW

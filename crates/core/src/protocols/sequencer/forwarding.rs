@@ -9,14 +9,14 @@ use super::{
     CreditBudget, MAX_FORWARDED_BYTES, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT,
     REPEAT_AFTER, Sequencer, is_non_final_fragment,
 };
-use crate::protocols::flow::fragment_of;
+use crate::protocols::flow::{fragment_count, fragment_of};
 use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
 use crate::types::capabilities;
 use crate::wire::envelope::LastOrdered;
 use crate::wire::header::SequencerKind;
 use crate::wire::{Body, Encode, Extension, Flags, Hints, ProtId, Wrapped};
-use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, wire};
+use crate::{Cx, Message, Mutant, OpId, SendRefusal, SendToken, Uuid, Withdrawal, wire};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -198,9 +198,7 @@ impl OwnMessages {
         self.waiting_bytes -= entry.message.length() as u64;
         self.sent_bytes += entry.message.length() as u64;
         entry.sent_in = cx.group().view.as_ref().map(|view| view.id.id);
-        if let Some(token) = entry.token.take() {
-            cx.resolve(token, Ok(()));
-        }
+        cx.resolve_if_awaited(entry.token.take(), Ok(()));
         self.sent_count += 1;
         self.pending_restart_view = None;
     }
@@ -212,17 +210,10 @@ impl OwnMessages {
 
     /// Refuses the message at index `at`, with its remaining fragments.
     fn refuse_at(&mut self, at: usize, why: &SendRefusal, cx: &mut Cx<'_>) {
-        let of = |s: &OwnMessage| fragment_id(&s.message);
-        let Some(first) = self.messages.get(at) else { return };
-        let first_fragment_id = of(first);
-        let rest = self.messages.iter().skip(at + 1);
-        let more =
-            rest.take_while(|s| first_fragment_id.is_some() && of(s) == first_fragment_id).count();
-        for entry in self.messages.drain(at..=at + more) {
+        let count = fragment_count(self.messages.range(at..).map(|s| &s.message));
+        for entry in self.messages.drain(at..at + count) {
             self.waiting_bytes -= entry.message.length() as u64;
-            if let Some(token) = entry.token {
-                cx.resolve(token, Err(why.clone()));
-            }
+            cx.resolve_if_awaited(entry.token, Err(why.clone()));
         }
     }
 
@@ -264,9 +255,7 @@ impl OwnMessages {
         if self.messages.front().is_none_or(|s| s.seqno != seqno) {
             return false;
         }
-        if let Some(token) = self.retire_first() {
-            cx.resolve(token, Ok(()));
-        }
+        cx.resolve_if_awaited(self.retire_first(), Ok(()));
         true
     }
 
@@ -332,9 +321,7 @@ impl OwnMessages {
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         for entry in self.messages.drain(..) {
-            if let Some(token) = entry.token {
-                cx.resolve(token, Err(SendRefusal::Closed));
-            }
+            cx.resolve_if_awaited(entry.token, Err(SendRefusal::Closed));
         }
         self.ordered_fragments.clear();
         (self.sent_count, self.sent_bytes, self.waiting_bytes) = (0, 0, 0);
@@ -382,10 +369,7 @@ impl Sequencer {
         msg.hints -= Hints::DONT_BLOCK;
         msg.src.get_or_insert(cx.local().into());
         self.own_messages.push(msg);
-        let is_sequencer = self.is_sequencer(cx.local());
-        #[cfg(feature = "mutants")]
-        let is_sequencer =
-            is_sequencer || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
+        let is_sequencer = self.is_sequencer(cx.local()) || cx.mutant(Mutant::EverybodyOrders);
         if is_sequencer {
             self.ordering.queue_own();
         }

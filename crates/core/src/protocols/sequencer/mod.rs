@@ -20,7 +20,6 @@
 
 mod delivering;
 mod forwarding;
-mod invariants;
 mod ordering;
 mod runs;
 mod seen;
@@ -36,8 +35,8 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
-    MembershipEvent, Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal,
-    Spec, StateEvent, TimerKey, Traffic, Uuid, View, ViewChange, wire,
+    MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied, RunFlow,
+    SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, View, ViewChange, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -83,7 +82,7 @@ const MAX_FORWARDED_BYTES: u64 = 512_000;
 const MAX_WAITING: usize = 2000;
 
 /// The SEQUENCER layer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sequencer {
     config: SequencerConfig,
     /// The installed view; `None` before the first.
@@ -150,15 +149,9 @@ impl Sequencer {
             delivering: DeliveryState::new(config.delivery_table_max_size),
             uniform: UniformDelivery::new(config.uniform),
             config,
-            view: None,
-            own_messages: OwnMessages::default(),
-            ordering: OrderingQueue::default(),
-            in_flow_control: None,
             next_key: 1,
-            refused: FragmentRefusal::default(),
             max_cost: u64::MAX,
-            was_full: false,
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -185,10 +178,7 @@ impl Sequencer {
     /// Sends queued messages until one blocks in flow control.
     fn send_queued(&mut self, cx: &mut Cx<'_>) {
         if self.in_flow_control.is_none() && self.may_send(cx.group()) {
-            let is_sequencer = self.is_sequencer(cx.local());
-            #[cfg(feature = "mutants")]
-            let is_sequencer =
-                is_sequencer || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
+            let is_sequencer = self.is_sequencer(cx.local()) || cx.mutant(Mutant::EverybodyOrders);
             match is_sequencer {
                 true => self.order_waiting(cx),
                 false => self.forward_waiting(cx),
@@ -287,14 +277,10 @@ impl Sequencer {
             }
             self.ordering.resign();
             let kept = former.is_none() || self.config.flush_forward_table;
-            #[cfg(feature = "mutants")]
-            let kept = kept && !cx.mutant(crate::stack::mutants::Mutant::ForwardedOnce);
+            let kept = kept && !cx.mutant(Mutant::ForwardedOnce);
             let pending_restart_view =
                 capabilities::is_rgroups(next).then(|| ordering::view_number(view));
-            let rewinds = kept;
-            #[cfg(feature = "mutants")]
-            let rewinds =
-                rewinds && !cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated);
+            let rewinds = kept && !cx.mutant(Mutant::FragmentsNotRepeated);
             if rewinds {
                 self.own_messages.rewind();
             }
@@ -363,20 +349,15 @@ impl CreditBudget {
             Some(_) => 0,
             None => u64::MAX,
         });
-        match left.checked_sub((bytes as u64).max(MIN_COST)) {
-            Some(rest) => {
-                *left = rest;
-                true
-            }
-            None => false,
-        }
+        let Some(rest) = left.checked_sub((bytes as u64).max(MIN_COST)) else { return false };
+        *left = rest;
+        true
     }
 }
 
 impl Protocol for Sequencer {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(ProtId::SEQUENCER),
             interests: Interests {
                 down: Traffic::Multicast,
                 up: if self.config.uniform { Traffic::Multicast } else { Traffic::None },
@@ -391,7 +372,7 @@ impl Protocol for Sequencer {
                 Facility::ReliableMulticast,
                 Facility::ReliableUnicast,
             ],
-            ..Spec::new("SEQUENCER")
+            ..Spec::jgroups(ProtId::SEQUENCER)
         }
     }
 
@@ -508,7 +489,7 @@ impl Protocol for Sequencer {
             Query::DeliveredUpTo { of, multicast: true, reply }
                 if self.sequencer() == Some(*of) =>
             {
-                self.uniform.delivered().and_then(|value| reply.send(value))
+                reply.send(self.uniform.delivered()?)
             }
             Query::Unsent(reply)
                 if self.own_messages.len() > 0 || self.uniform.holds(group.local) =>
@@ -562,6 +543,30 @@ impl Protocol for Sequencer {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        check.view(self.view.as_deref());
+        let own = &self.own_messages;
+        check.require(own.waiting() <= own.len(), "unsent messages are retained");
+        check.require(
+            own.waiting() > 0 || own.waiting_bytes() == 0,
+            "only unsent messages count as waiting",
+        );
+        if let Some(view) = &self.view {
+            let is_coordinator = view.coordinator() == check.group().local;
+            check.require(
+                is_coordinator || !self.ordering.is_sequencer(),
+                "only the coordinator orders messages",
+            );
+        }
+        if check.is_at_rest() {
+            check.empty(self.own_messages.len(), "unordered own messages");
+            check.empty(self.uniform.len(), "messages that await uniform delivery");
+            check.empty(self.ordering.waiting(), "forwards to order");
+            check.empty(self.ordering.held(), "forwards that await a view");
+            check.empty(
+                self.delivering.buffered_before_view(),
+                "ordered messages that await a view",
+            );
+            check.require(self.in_flow_control.is_none(), "no message waits for credit");
+        }
     }
 }

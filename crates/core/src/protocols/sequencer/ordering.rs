@@ -82,9 +82,8 @@ impl Forwarded {
     /// Adds the message's credit to `credit_to_return`, the credit that the caller returns in one
     /// step.
     fn add_to(&self, credit_to_return: &mut Vec<Consumed>) {
-        let c = Consumed::one(self.from, self.receipt);
-        if c.pool != Pool::Exempt && !credit_to_return.last_mut().is_some_and(|l| l.absorb(&c)) {
-            credit_to_return.push(c);
+        if self.receipt.pool != Pool::Exempt {
+            Consumed::one(self.from, self.receipt).add_to(credit_to_return);
         }
     }
 
@@ -229,16 +228,11 @@ impl Sequencer {
             }
             let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return true };
             let SequencerHeader { kind, seqno, .. } = *h;
-            let acknowledge = match kind {
-                SequencerKind::Forward => false,
-                SequencerKind::Flush => true,
-                SequencerKind::Bcast | SequencerKind::WrappedBcast => {
-                    refuse(src, m, DropReason::Malformed, cx);
-                    return false;
-                }
-            };
-            let Some(bytes) = m.body.as_bytes() else {
-                refuse(src, m, DropReason::Malformed, cx);
+            let acknowledge = kind == SequencerKind::Flush;
+            let is_forward = acknowledge || kind == SequencerKind::Forward;
+            let Some(bytes) = m.body.as_bytes().filter(|_| is_forward) else {
+                cx.drop_from_peer(DropReason::Malformed, Some(src));
+                return_credit(src, m.receipt, cx);
                 return false;
             };
             if let Some(view) = forwarding::restart_view(m) {
@@ -400,9 +394,4 @@ fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
     }
     own.encode(chunk);
     chunk.split().freeze()
-}
-
-fn refuse(src: Uuid, m: &Message, why: DropReason, cx: &mut Cx<'_>) {
-    cx.drop_from_peer(why, Some(src));
-    return_credit(src, m.receipt, cx);
 }

@@ -54,12 +54,8 @@ impl Sequencer {
         if self.own_messages.waiting() < 2 || !capabilities::is_rgroups(to) {
             return false;
         }
-        let max_len = match cx.ask_below(|reply| Query::PacketSize(reply)) {
-            Some(size) => {
-                (size as usize).saturating_sub(PACKET_OVERHEAD + cx.group().cluster.len())
-            }
-            _ => return false,
-        };
+        let Some(size) = cx.ask_below(|reply| Query::PacketSize(reply)) else { return false };
+        let max_len = (size as usize).saturating_sub(PACKET_OVERHEAD + cx.group().cluster.len());
         let (mut together, mut length) = (Vec::new(), 0);
         for own in self.own_messages.next_plain_messages() {
             let more = own.encoded_len();

@@ -71,12 +71,8 @@ impl UnstableAges {
 
     /// Returns the oldest unstable multicast.
     pub(super) fn oldest(&self) -> Option<Unstable> {
-        let of = |(m, age): (&Uuid, &UnstableAge)| Unstable {
-            sender: *m,
-            oldest: age.oldest,
-            since: age.since,
-        };
-        self.0.iter().map(of).min_by_key(|u| u.since)
+        let (&sender, age) = self.0.iter().min_by_key(|(_, age)| age.since)?;
+        Some(Unstable { sender, oldest: age.oldest, since: age.since })
     }
 }
 

@@ -10,8 +10,6 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::Hints;
 use crate::wire::header::StableKind;
 use crate::{Cx, ReferenceDigest, Time, Uuid, View, wire};
-use alloc::vec::Vec;
-use bytes::Bytes;
 
 impl Stable {
     /// Adds the vote of `by`, based on vector `base`, and completes the round if it was the last.
@@ -61,7 +59,7 @@ impl Stable {
             WireFormat::Reference => {
                 // Encode the result once per base vector. There are at most three payloads, because
                 // a report is based on one of the two retained vectors or on none.
-                let mut payloads: Vec<(u64, Bytes)> = Vec::new();
+                let mut payloads = alloc::collections::BTreeMap::new();
                 let local = cx.local();
                 let others = view.members.iter().enumerate().filter(|(_, m)| **m != local);
                 for (rank, m) in others {
@@ -70,15 +68,8 @@ impl Stable {
                         base if base == self.vectors.number() => base,
                         _ => 0,
                     };
-                    let payload = match payloads.iter().find(|(b, _)| *b == base) {
-                        Some((_, payload)) => payload.clone(),
-                        None => {
-                            let payload =
-                                wire_format::vector(number, self.vectors.changes(base, stable));
-                            payloads.push((base, payload.clone()));
-                            payload
-                        }
-                    };
+                    let encode = || wire_format::vector(number, self.vectors.changes(base, stable));
+                    let payload = payloads.entry(base).or_insert_with(encode).clone();
                     let m =
                         wire_format::reference_message(*m, StableKind::Stability, view, payload);
                     self.count_result(&m);

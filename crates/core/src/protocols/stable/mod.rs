@@ -33,7 +33,6 @@ mod wire_format;
 use super::reliable::{MIN_MESSAGE_COST, memory_cost};
 use crate::stack::query::{HeldBack, StabilityGauge};
 use crate::types::attributes::ByteSize;
-use crate::types::batch::ProtIdSet;
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::types::suspensions::Suspensions;
@@ -41,8 +40,8 @@ use crate::wire::header::{StableHeader, StableKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Cx, Dir, DropReason, Duration, Event, Facility, Flow, FlowEvent, Group, Interests,
-    MembershipEvent, Message, MessageRun, Protocol, Query, ReferenceDigest, Replied, RunFlow, Spec,
-    StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, View, ViewId,
+    MembershipEvent, Message, MessageRun, Mutant, Protocol, Query, ReferenceDigest, Replied,
+    RunFlow, Spec, StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, View, ViewId,
 };
 use ages::UnstableAges;
 use alloc::collections::BTreeMap;
@@ -91,7 +90,7 @@ const RESEND_PAUSE: Duration = Duration::from_millis(500);
 const MAX_IDLE_REPORTS: u64 = 32;
 
 /// The stability layer (JGroups `STABLE`).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Stable {
     config: StableConfig,
     view: Option<Arc<View>>,
@@ -151,23 +150,7 @@ impl Stable {
     /// Creates the layer.
     #[must_use]
     pub fn new(config: StableConfig) -> Self {
-        Self {
-            config,
-            view: None,
-            wire_format: WireFormat::default(),
-            suspensions: Suspensions::default(),
-            bytes: 0,
-            since_vote: None,
-            departures: 0,
-            pause: REPEAT_AFTER,
-            window_full: false,
-            round: None,
-            held_back: Vec::new(),
-            vectors: Vectors::default(),
-            ages: UnstableAges::default(),
-            resent_at: BTreeMap::new(),
-            counters: Counters::default(),
-        }
+        Self { config, pause: REPEAT_AFTER, ..Self::default() }
     }
 
     fn reset(&mut self, cx: &mut Cx<'_>) {
@@ -256,8 +239,7 @@ impl Stable {
             return cx.arm(VOLUME_REPORT, cx.now + REPEAT_AFTER);
         }
         self.bytes = 0;
-        self.pause = REPEAT_AFTER;
-        cx.arm(REPEAT, cx.now + self.pause);
+        self.repeat_after(REPEAT_AFTER, cx);
         self.report(cx);
     }
 
@@ -398,13 +380,7 @@ impl Stable {
                 cx.drop_from_peer(DropReason::Malformed, Some(from));
             }
             None => self.malformed(from, cx),
-            Some(
-                Decoded::JGroupsReport(_)
-                | Decoded::JGroupsResult(_)
-                | Decoded::Report(_)
-                | Decoded::Vector(..)
-                | Decoded::Solicitation,
-            ) => cx.drop_from_peer(DropReason::Stale, Some(from)),
+            Some(_) => cx.drop_from_peer(DropReason::Stale, Some(from)),
         }
     }
 
@@ -432,26 +408,28 @@ impl Stable {
         }
         // The view has discarded the votes. Without this, the backoff could outlast every view.
         if collects && cx.armed(REPEAT).is_some_and(|at| at > cx.now + REPEAT_AFTER) {
-            self.pause = REPEAT_AFTER;
-            cx.arm(REPEAT, cx.now + self.pause);
+            self.repeat_after(REPEAT_AFTER, cx);
         }
         // JGroups members vote only once per `max_bytes`, so the other votes must be there by then.
         if self.wire_format == WireFormat::JGroups && cx.armed(REPEAT).is_some() {
-            self.pause = WINDOW_FULL_PAUSE;
-            cx.arm(REPEAT, cx.now + self.pause);
+            self.repeat_after(WINDOW_FULL_PAUSE, cx);
         }
         if collects && self.departures >= MAX_DEPARTURES {
-            self.pause = INSTALL_PAUSE;
-            cx.arm(REPEAT, cx.now + self.pause);
+            self.repeat_after(INSTALL_PAUSE, cx);
         }
     }
 
     /// Repeats a report by volume that no stability has followed.
     fn repeat(&mut self, cx: &mut Cx<'_>) {
-        self.pause = if self.window_full { REPEAT_AFTER } else { (self.pause * 2).min(MAX_PAUSE) };
-        cx.arm(REPEAT, cx.now + self.pause);
+        let pause = if self.window_full { REPEAT_AFTER } else { (self.pause * 2).min(MAX_PAUSE) };
+        self.repeat_after(pause, cx);
         self.report(cx);
         self.solicit_votes(cx);
+    }
+
+    fn repeat_after(&mut self, pause: Duration, cx: &mut Cx<'_>) {
+        self.pause = pause;
+        cx.arm(REPEAT, cx.now + pause);
     }
 }
 
@@ -479,8 +457,6 @@ pub(crate) fn stability_blockers(cx: &Cx<'_>) -> Vec<Uuid> {
 impl Protocol for Stable {
     fn spec(&self) -> Spec {
         Spec {
-            name: "STABLE",
-            id: Some(ProtId::STABLE),
             interests: Interests {
                 down: Traffic::Multicast,
                 up: Traffic::Multicast,
@@ -490,6 +466,7 @@ impl Protocol for Stable {
             provides: &[Facility::Stability],
             needs_below: &[Facility::ReliableMulticast],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(ProtId::STABLE)
         }
     }
 
@@ -516,7 +493,7 @@ impl Protocol for Stable {
         let from = batch.src;
         let mut bytes = 0;
         let mut numbers: Option<(i64, i64)> = None;
-        if batch.header_ids().intersects(ProtIdSet::of(ProtId::STABLE)) {
+        if batch.may_have(ProtId::STABLE) {
             batch.retain(|m| {
                 let Some(Header::Stable(h)) = m.headers.get(ProtId::STABLE) else { return true };
                 self.receive(from, h, m, cx);
@@ -553,8 +530,7 @@ impl Protocol for Stable {
                 self.suspensions.begin(*reason, cx.now + *time + *time / 10);
             }
             (Dir::Down, Event::Stability(StabilityEvent::ResumeStable(reason))) => {
-                #[cfg(feature = "mutants")]
-                if cx.mutant(crate::stack::mutants::Mutant::StableNotResumed) {
+                if cx.mutant(Mutant::StableNotResumed) {
                     return Flow::Pass;
                 }
                 let was_last = self.suspensions.end(*reason, cx.now);
@@ -593,23 +569,19 @@ impl Protocol for Stable {
     }
 
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
-        match query {
-            Query::Stability(reply) => {
-                let running = self.round.as_ref().filter(|r| r.voted() > 0);
-                let missing = |r: &Round| {
-                    let members = group.members().iter().enumerate();
-                    members.filter(|(i, _)| !r.has_voted(*i)).map(|(_, m)| *m).collect()
-                };
-                reply.send(StabilityGauge {
-                    waiting_for: running.map(missing).unwrap_or_default(),
-                    held_back: self.held_back.clone(),
-                    bytes: self.bytes,
-                    window_full: self.window_full,
-                    oldest: self.ages.oldest(),
-                })
-            }
-            _ => None,
-        }
+        let Query::Stability(reply) = query else { return None };
+        let running = self.round.as_ref().filter(|r| r.voted() > 0);
+        let missing = |r: &Round| {
+            let members = group.members().iter().enumerate();
+            members.filter(|(i, _)| !r.has_voted(*i)).map(|(_, m)| *m).collect()
+        };
+        reply.send(StabilityGauge {
+            waiting_for: running.map(missing).unwrap_or_default(),
+            held_back: self.held_back.clone(),
+            bytes: self.bytes,
+            window_full: self.window_full,
+            oldest: self.ages.oldest(),
+        })
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

@@ -69,7 +69,7 @@ crate::attributes! {
 
 /// The settings of [`StateTransfer`](super::StateTransfer), derived from any of the three
 /// configurations.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StateSettings {
     pub(super) variant: ProtocolVariant,
     pub(super) max_held_bytes: u64,

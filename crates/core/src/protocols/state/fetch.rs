@@ -44,9 +44,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_REASON_CHARS: usize = 400;
 
 /// The status of the application's fetch operation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum Fetch {
     /// No operation is pending.
+    #[default]
     Idle,
     /// The operation waits for the first view.
     Waiting(FetchState),
@@ -394,7 +395,7 @@ impl StateTransfer {
                 Flow::Pass
             }
             Fetch::Fetching(fetching) => {
-                fetching.held.view(view.clone());
+                fetching.held.push(Item::View(view.clone()));
                 cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
                 // The provider is lost if it left the view, and also if this view merges it back
                 // in: it had then excluded this member and discarded the request.
@@ -502,7 +503,7 @@ impl StateTransfer {
     /// now and this member does not, so the two diverge.
     pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
         if let Fetch::Fetching(fetching) = &mut self.fetch {
-            fetching.held.ordered_again(author, seqno);
+            fetching.held.push(Item::OrderedAgain(author, seqno));
         } else if self.state_filter.has_state && !self.state_filter.applied.has(author, seqno) {
             report_missing(author, 1, cx);
         }
@@ -512,7 +513,7 @@ impl StateTransfer {
     /// JGroups provider takes its snapshot without waiting for the last fragment.
     pub(super) fn missed_fragments(&mut self, author: Uuid, last: (Uuid, i64), cx: &mut Cx<'_>) {
         if let Fetch::Fetching(fetching) = &mut self.fetch {
-            fetching.held.missed_fragments(author, last);
+            fetching.held.push(Item::MissedFragments(author, last));
         } else if self.state_filter.has_state && !self.state_filter.covers(last) {
             report_missing(author, 1, cx);
         }

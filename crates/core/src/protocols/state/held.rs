@@ -38,16 +38,9 @@ pub(super) struct FetchBuffer {
 }
 
 impl FetchBuffer {
-    pub(super) fn view(&mut self, v: ViewChange) {
-        self.items.push_back(Item::View(v));
-    }
-
-    pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64) {
-        self.items.push_back(Item::OrderedAgain(author, seqno));
-    }
-
-    pub(super) fn missed_fragments(&mut self, author: Uuid, last: (Uuid, i64)) {
-        self.items.push_back(Item::MissedFragments(author, last));
+    /// Holds an item other than [messages](Self::messages).
+    pub(super) fn push(&mut self, item: Item) {
+        self.items.push_back(item);
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {
@@ -158,10 +151,6 @@ impl FetchedStateFilter {
     pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
         let in_state = self.highest_in_state.get(&of).copied().unwrap_or(0);
         self.contents.skip(of, after.max(in_state), last);
-    }
-
-    pub(super) fn clear(&mut self) {
-        *self = Self::default();
     }
 
     /// Raises `delivered` to cover messages that this member's fetched state contains but that have

@@ -18,7 +18,7 @@ pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(300);
 const UPDATE_DIVISOR: u64 = 4;
 
 /// One attempt to fetch a state from one provider.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct IncomingStream {
     pub(super) provider: Uuid,
     pub(super) attempt: u64,
@@ -48,14 +48,9 @@ impl IncomingStream {
             provider,
             attempt,
             boundary,
-            arrived: 0,
-            consumed: 0,
-            granted: 0,
-            pending_credit: VecDeque::new(),
-            eof_received: false,
-            fully_consumed: false,
             last_progress: now,
             last_update: now,
+            ..Self::default()
         }
     }
 

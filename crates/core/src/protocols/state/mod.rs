@@ -28,7 +28,6 @@ mod config;
 mod fetch;
 mod held;
 mod incoming;
-mod invariants;
 mod outgoing;
 mod receive;
 mod serve;
@@ -39,11 +38,11 @@ pub use crate::types::state_contents::{Contents, Inclusion};
 
 use self::fetch::Fetch;
 use self::serve::ProviderRequests;
+use self::serve::RequestPhase;
 use self::variant::ProtocolVariant;
 use crate::stack::app::StateEnd;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::stack::size::MAX_PAYLOAD_LEN;
-use crate::types::batch::ProtIdSet;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Flags, ProtId};
 use crate::{
@@ -65,7 +64,7 @@ const STREAMS: TimerKey = TimerKey(2);
 const RESUME_STREAMS: TimerKey = TimerKey(3);
 
 /// The state transfer layer. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct StateTransfer {
     settings: StateSettings,
     fetch: Fetch,
@@ -98,15 +97,7 @@ impl StateTransfer {
     /// Creates the layer from the configuration of one of the three protocols.
     #[must_use]
     pub fn new(config: impl Into<StateSettings>) -> Self {
-        Self {
-            settings: config.into(),
-            fetch: Fetch::Idle,
-            attempts: 0,
-            aborted_providers: BTreeSet::new(),
-            state_filter: fetch::FetchedStateFilter::default(),
-            serving: ProviderRequests::default(),
-            counters: Counters::default(),
-        }
+        Self { settings: config.into(), ..Self::default() }
     }
 
     /// Removes this layer's messages from a batch and handles them.
@@ -173,7 +164,6 @@ impl StateTransfer {
 impl Protocol for StateTransfer {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(self.settings.variant.id()),
             interests: Interests {
                 up: Traffic::Both,
                 events: true,
@@ -187,19 +177,17 @@ impl Protocol for StateTransfer {
                 Facility::ReliableUnicast,
                 Facility::Membership,
             ],
-            ..Spec::new(self.settings.variant.name())
+            ..Spec::jgroups(self.settings.variant.id())
         }
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.state_filter.clear();
+        self.state_filter = fetch::FetchedStateFilter::default();
         self.close(cx);
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let mut own_ids = ProtIdSet::of(ProtId::STATE);
-        own_ids.add(ProtIdSet::of(self.settings.variant.id()));
-        if batch.header_ids().intersects(own_ids) {
+        if batch.may_have(ProtId::STATE) || batch.may_have(self.settings.variant.id()) {
             self.receive(batch, cx);
         }
         if batch.multicast || self.fetch.holds_view_of(batch.src) {
@@ -226,39 +214,29 @@ impl Protocol for StateTransfer {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::State(StateEvent::FetchState(f))) => {
-                self.begin_fetch(f, cx);
-                Flow::Stop
-            }
+            (Dir::Down, Event::State(StateEvent::FetchState(f))) => self.begin_fetch(f, cx),
             (Dir::Down, Event::State(StateEvent::AnswerState(a))) => {
-                self.on_application_response(a, cx);
-                Flow::Stop
+                self.on_application_response(a, cx)
             }
-            (Dir::Down, Event::State(StateEvent::TakeState(t))) => {
-                self.take(t, cx);
-                Flow::Stop
-            }
+            (Dir::Down, Event::State(StateEvent::TakeState(t))) => self.take(t, cx),
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => {
-                self.withdraw_fetch(*op, cx)
+                return self.withdraw_fetch(*op, cx);
             }
             (
                 Dir::Down,
                 Event::Membership(MembershipEvent::Closing | MembershipEvent::Disconnect),
             ) => {
                 self.close(cx);
-                Flow::Pass
+                return Flow::Pass;
             }
             (Dir::Up, Event::State(StateEvent::Skipped { of, after, last })) => {
-                self.state_filter.skip(*of, *after, *last);
-                Flow::Stop
+                self.state_filter.skip(*of, *after, *last)
             }
             (Dir::Up, Event::State(StateEvent::MissedFragments { author, last })) => {
-                self.missed_fragments(*author, *last, cx);
-                Flow::Stop
+                self.missed_fragments(*author, *last, cx)
             }
             (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno })) => {
-                self.ordered_again(*author, *seqno, cx);
-                Flow::Stop
+                self.ordered_again(*author, *seqno, cx)
             }
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.state_filter.contents.enter(view);
@@ -267,10 +245,11 @@ impl Protocol for StateTransfer {
                 for requester in self.serving.take_departed(view) {
                     self.abandon(requester, "the requester left the group", cx);
                 }
-                self.on_view_during_fetch(view, cx)
+                return self.on_view_during_fetch(view, cx);
             }
-            _ => Flow::Pass,
+            _ => return Flow::Pass,
         }
+        Flow::Stop
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
@@ -322,7 +301,20 @@ impl Protocol for StateTransfer {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        check.timer(matches!(self.fetch, Fetch::Fetching(_)), FETCH, "the state request");
+        // While a transfer is running, other requests may wait for its end instead of a timer.
+        let open = &self.serving.open;
+        let all_wait = open.values().all(|phase| matches!(phase, RequestPhase::Waiting { .. }));
+        check.timer(all_wait && !open.is_empty(), REQUEST_WAIT, "a delayed snapshot");
+        for phase in open.values() {
+            check.timer(matches!(phase, RequestPhase::Streaming(_)), STREAMS, "an outgoing stream");
+        }
+        if check.is_at_rest() {
+            check.require(matches!(self.fetch, Fetch::Idle), "no state is being fetched");
+            check.only_members(self.serving.open.keys(), "the requesters");
+            check.only_members(self.serving.attempts.keys(), "the past requesters");
+            check.only_members(&self.aborted_providers, "the aborted providers");
+        }
     }
 }
 

@@ -195,9 +195,7 @@ impl StateTransfer {
         cx.send_down(m);
         self.counters.states_sent += 1;
         cx.trace(|| Trace::State { what: "sent", with: to });
-        if let Some(token) = out.token() {
-            cx.resolve(token, Ok(()));
-        }
+        cx.resolve_if_awaited(out.token(), Ok(()));
     }
 
     /// Handles the result of sending a chunk.
@@ -260,9 +258,7 @@ impl StateTransfer {
             Some(RequestPhase::Streaming(out)) => {
                 cx.trace(|| Trace::State { what: "abandoned", with: to });
                 cx.notify_app(AppEvent::StateAbandoned { request: out.request, why });
-                if let Some(token) = out.token() {
-                    cx.resolve(token, Err(SendRefusal::NotMember(to)));
-                }
+                cx.resolve_if_awaited(out.token(), Err(SendRefusal::NotMember(to)));
             }
             Some(RequestPhase::AwaitingApplication { request, .. }) => {
                 cx.notify_app(AppEvent::StateAbandoned { request, why });
@@ -282,19 +278,14 @@ impl StateTransfer {
             RequestPhase::Streaming(out) if out.awaits_requester() => {
                 Some((*to, out.last_activity + idle_timeout))
             }
-            RequestPhase::Streaming(_)
-            | RequestPhase::Waiting { .. }
-            | RequestPhase::AwaitingApplication { .. } => None,
+            _ => None,
         });
         let (late, waiting): (Vec<_>, Vec<_>) = streaming.partition(|(_, at)| *at <= cx.now);
         for (to, _) in late {
             self.refuse(to, "timed out waiting for the requester", cx);
             self.abandon(to, "timed out waiting for the requester", cx);
         }
-        match waiting.into_iter().map(|(_, at)| at).min() {
-            Some(at) => cx.arm(super::STREAMS, at),
-            None => cx.disarm(super::STREAMS),
-        }
+        cx.set_timer(super::STREAMS, waiting.into_iter().map(|(_, at)| at).min());
     }
 }
 

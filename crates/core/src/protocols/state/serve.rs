@@ -25,8 +25,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Extension};
 use crate::{
-    AppEvent, Cx, Digest, Dir, DropReason, Message, Query, SendRefusal, SendToken, StabilityEvent,
-    Time, Trace, Uuid, View,
+    AppEvent, Cx, Digest, Dir, DropReason, Message, Mutant, Query, SendRefusal, SendToken,
+    StabilityEvent, Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -187,10 +187,7 @@ impl StateTransfer {
             self.serving.open.remove(&requester);
             self.refuse(requester, &why, cx);
         }
-        match next {
-            Some(at) => cx.arm(REQUEST_WAIT, at),
-            None => cx.disarm(REQUEST_WAIT),
-        }
+        cx.set_timer(REQUEST_WAIT, next);
     }
 
     /// Handles the application's response to a request, or one step of a streamed response.
@@ -208,9 +205,7 @@ impl StateTransfer {
             (StateAnswer::Refused(why), ..) => {
                 self.refuse(a.to, why, cx);
                 self.serving.open.remove(&a.to);
-                if let Some(token) = token {
-                    cx.resolve(token, Ok(()));
-                }
+                cx.resolve_if_awaited(token, Ok(()));
             }
             (StateAnswer::Whole(state), ProtocolVariant::SingleMessage, false) => {
                 self.send_state_message(a, state.as_ref(), token, cx);
@@ -235,9 +230,7 @@ impl StateTransfer {
             _ => {
                 self.refuse(a.to, "the provider's application sent an invalid state response", cx);
                 self.abandon(a.to, "invalid response for this state transfer protocol", cx);
-                if let Some(token) = token {
-                    cx.resolve(token, Err(SendRefusal::Withdrawn));
-                }
+                cx.resolve_if_awaited(token, Err(SendRefusal::Withdrawn));
             }
         }
     }
@@ -250,13 +243,10 @@ impl StateTransfer {
     ) {
         let (request, why) = (a.request, "the state request is no longer pending".into());
         cx.notify_app(AppEvent::StateAbandoned { request, why });
-        if let Some(token) = token {
-            cx.resolve(token, Err(SendRefusal::NotMember(a.to)));
-        }
+        cx.resolve_if_awaited(token, Err(SendRefusal::NotMember(a.to)));
     }
 
     /// Ends the wait for the application's state for `to`. Returns the request's id and STATE_RSP.
-    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn take_response(
         &mut self,
         to: Uuid,
@@ -266,8 +256,7 @@ impl StateTransfer {
     ) -> Option<(u64, Message)> {
         let phase = self.serving.open.remove(&to)?;
         let RequestPhase::AwaitingApplication { request, boundary } = phase else { return None };
-        #[cfg(feature = "mutants")]
-        let boundary = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
+        let boundary = match cx.mutant(Mutant::StateCutTooLate) {
             true => SnapshotBoundary { digest: super::own_digest(cx), contents: None, ..boundary },
             false => boundary,
         };
@@ -312,9 +301,7 @@ impl StateTransfer {
                 self.counters.states_sent += 1;
                 cx.trace(|| Trace::State { what: "sent", with: to });
                 suspend_stable(to, STABLE_SUSPENSION_AFTER_SEND, cx);
-                if let Some(token) = token {
-                    cx.resolve(token, Ok(()));
-                }
+                cx.resolve_if_awaited(token, Ok(()));
             }
             Err(why) => self.not_sent(to, token, why, cx),
         }
@@ -332,9 +319,7 @@ impl StateTransfer {
             _ if self.serving.open.contains_key(&to) => {}
             _ => self.refuse(to, "the provider's application abandoned the response", cx),
         }
-        if let Some(token) = token {
-            cx.resolve(token, Err(why));
-        }
+        cx.resolve_if_awaited(token, Err(why));
     }
 
     /// Refuses a request with a STATE_EX that JGroups can decode.

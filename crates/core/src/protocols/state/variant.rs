@@ -9,9 +9,10 @@ use alloc::boxed::Box;
 use core::net::SocketAddr;
 
 /// The state transfer protocol of a stack. A stack has at most one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ProtocolVariant {
     /// STATE_TRANSFER: a single message.
+    #[default]
     SingleMessage,
     /// STATE: a stream of chunks.
     Streamed,
@@ -35,14 +36,6 @@ impl ProtocolVariant {
             ProtocolVariant::SingleMessage => ProtId::STATE_TRANSFER,
             ProtocolVariant::Streamed => ProtId::STATE,
             ProtocolVariant::Socket => ProtId::STATE_SOCK,
-        }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            ProtocolVariant::SingleMessage => "STATE_TRANSFER",
-            ProtocolVariant::Streamed => "STATE",
-            ProtocolVariant::Socket => "STATE_SOCK",
         }
     }
 

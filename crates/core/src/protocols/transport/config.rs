@@ -7,6 +7,7 @@ use crate::attributes;
 use crate::stack::net::TransportKind;
 use crate::types::attributes::AttrValue;
 use crate::types::attributes::ByteSize;
+use crate::types::attributes::plain_values;
 use crate::types::bind_addr::BindAddr;
 use crate::types::secret::Secret;
 use crate::wire::Version;
@@ -16,7 +17,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
 /// The configuration of one of the transports.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, derive_more::From)]
 pub enum TransportConfig {
     /// UDP datagrams.
     Udp(UdpConfig),
@@ -110,24 +111,6 @@ impl TransportConfig {
                 self.packet_limit().map(|n| n as u64)
             }
         }
-    }
-}
-
-impl From<UdpConfig> for TransportConfig {
-    fn from(c: UdpConfig) -> Self {
-        TransportConfig::Udp(c)
-    }
-}
-
-impl From<TcpConfig> for TransportConfig {
-    fn from(c: TcpConfig) -> Self {
-        TransportConfig::Tcp(c)
-    }
-}
-
-impl From<InProcessConfig> for TransportConfig {
-    fn from(c: InProcessConfig) -> Self {
-        TransportConfig::InProcess(c)
     }
 }
 
@@ -317,7 +300,8 @@ impl AttrValue for Version {
 }
 
 /// Whether the accepting side of a TLS connection requires a certificate (JGroups `TLSClientAuth`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "UPPERCASE", ascii_case_insensitive)]
 pub enum ClientAuth {
     /// No certificate is requested.
     None,
@@ -327,19 +311,4 @@ pub enum ClientAuth {
     Need,
 }
 
-impl AttrValue for ClientAuth {
-    const KIND: &'static str = "NONE, WANT or NEED";
-
-    fn parse(text: &str) -> Option<Self> {
-        let all = [ClientAuth::None, ClientAuth::Want, ClientAuth::Need];
-        all.into_iter().find(|mode| mode.show().eq_ignore_ascii_case(text.trim()))
-    }
-
-    fn show(&self) -> String {
-        String::from(match self {
-            ClientAuth::None => "NONE",
-            ClientAuth::Want => "WANT",
-            ClientAuth::Need => "NEED",
-        })
-    }
-}
+plain_values!(ClientAuth => "NONE, WANT or NEED");

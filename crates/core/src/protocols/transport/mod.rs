@@ -147,9 +147,7 @@ impl Transport {
             paths.install_view(cx);
         }
         self.unresolved.retain_multicast_lookups(|m| view.contains(m));
-        if cx.armed(RETAIN).is_none_or(|at| at > cx.now + LEAVE_GRACE) {
-            cx.arm(RETAIN, cx.now + LEAVE_GRACE);
-        }
+        cx.arm_by(RETAIN, cx.now + LEAVE_GRACE);
     }
 
     /// Drops the connections and queues of departed members whose grace period has ended.
@@ -157,19 +155,15 @@ impl Transport {
         let view = self.view.clone().filter(|_| cx.group().view.is_some());
         let Some(view) = view else { return };
         let now = cx.now;
-        let gone: alloc::vec::Vec<Uuid> = self
-            .departed
-            .iter()
-            .filter(|(_, left)| now.since(**left) >= LEAVE_GRACE)
-            .map(|(m, _)| *m)
-            .collect();
-        for m in gone {
-            self.departed.remove(&m);
-            let dropped = self.unresolved.forget(m);
-            self.count_unreachable(dropped, m, cx);
-        }
+        self.departed.retain(|m, left| {
+            let is_gone = now.since(*left) >= LEAVE_GRACE;
+            if is_gone {
+                Self::count_unreachable(self.unresolved.forget(*m), *m, cx);
+            }
+            !is_gone
+        });
         let wanted = view.members.iter().chain(self.departed.keys());
-        let peers = wanted.filter(|m| **m != cx.local()).filter_map(|m| self.address_of(*m, cx));
+        let peers = wanted.filter(|m| **m != cx.local()).filter_map(|m| cx.address_of(*m));
         let peers = peers.collect();
         cx.net(NetOp::RetainPeers(peers));
         if let Some(next) = self.departed.values().min() {
@@ -214,7 +208,7 @@ impl Transport {
         if let Some(open) = self.bundler.close(Target::Group) {
             self.transmit(open, cx);
         }
-        let at = msg.dest.as_ref().and_then(|dest| self.address_of(dest.uuid()?, cx));
+        let at = msg.dest.as_ref().and_then(|dest| cx.address_of(dest.uuid()?));
         match (self.paths.as_mut().filter(|p| p.is_backlogged(Target::Group)), at) {
             (Some(paths), Some(at)) => {
                 paths.queue_behind_multicasts(Packet::single(Route::Peer(at), msg.wire, cx), cx)
@@ -324,9 +318,7 @@ impl Protocol for Transport {
             cx.discard(msg, refusal);
             return Flow::Stop;
         }
-        if let Some(token) = msg.token.take() {
-            cx.resolve(token, Ok(()));
-        }
+        cx.resolve_if_awaited(msg.token.take(), Ok(()));
         if Self::loop_back(msg, cx) {
             self.schedule(core::mem::take(msg), cx);
         }
@@ -339,7 +331,7 @@ impl Protocol for Transport {
         if !self.started || !numbered || !self.config.packet_limit().is_none_or(fits) {
             return RunFlow::Split;
         }
-        let target = match run.to().map(|to| (to, self.address_of(to, cx))) {
+        let target = match run.to().map(|to| (to, cx.address_of(to))) {
             None => Target::Group,
             Some((to, Some(at))) if to != cx.local() => {
                 self.send_resolved(to, at, cx);
@@ -352,7 +344,9 @@ impl Protocol for Transport {
         if run.is_multicast() {
             cx.loopback_run(run.clone());
         }
-        self.route_run(target, run, cx);
+        for full in self.bundler.add_run(target, run, &cx.group().cluster) {
+            self.transmit(full, cx);
+        }
         RunFlow::Pass
     }
 
@@ -360,7 +354,7 @@ impl Protocol for Transport {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
             (Dir::Down, Event::Discovery(DiscoveryEvent::AddressLearned(m))) => {
-                if let Some(at) = self.address_of(*m, cx) {
+                if let Some(at) = cx.address_of(*m) {
                     self.send_resolved(*m, at, cx);
                 }
             }

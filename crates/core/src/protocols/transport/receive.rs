@@ -165,7 +165,7 @@ impl Transport {
         let run = MessageRun::of_packet(&start, payloads);
         // The general path learns the address of an unknown sender from its unicasts.
         let is_routine =
-            run.to().is_none_or(|to| to == cx.local() && self.address_of(run.src, cx).is_some());
+            run.to().is_none_or(|to| to == cx.local() && cx.address_of(run.src).is_some());
         let multicast = run.is_multicast();
         if from_peer && is_routine && !is_own_packet {
             self.count_packet(from, multicast);
@@ -248,7 +248,7 @@ impl Transport {
     ) {
         let Some(from) = from else { return };
         let may_be_relayed = m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(_)));
-        if !may_be_relayed && self.address_of(src, cx).is_none() {
+        if !may_be_relayed && cx.address_of(src).is_none() {
             cx.learn(src, None, Some(from));
             self.send_resolved(src, from, cx);
         }
@@ -271,7 +271,7 @@ impl Transport {
             Some(paths) => paths.receive(src, from, rtt, &m.body, cx),
             None => Received::Respond(wire::Body::Empty),
         };
-        match (received, rtt, self.address_of(src, cx)) {
+        match (received, rtt, cx.address_of(src)) {
             (Received::Packet(bytes), ..) => {
                 match Frame::decode_for(cx.group().wire, &cx.group().cluster, bytes) {
                     Ok(frame) => self.receive_messages(frame, from, false, cx),

@@ -7,7 +7,7 @@ use super::unresolved::UnresolvedQueues;
 use super::{RETAIN, SEED_GRACE, TICK, Transport};
 use crate::stack::net::Route;
 use crate::wire::Address;
-use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, MessageRun, Uuid, wire};
+use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, Uuid, wire};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -67,7 +67,7 @@ impl Transport {
                 }
                 self.bundle(Target::Physical(at), m, cx);
             }
-            Destination::Member(to) => match self.address_of(to, cx) {
+            Destination::Member(to) => match cx.address_of(to) {
                 Some(at) => {
                     self.send_resolved(to, at, cx);
                     self.bundle(Target::Member(to, at), m, cx);
@@ -78,11 +78,6 @@ impl Transport {
                 cx.drop_from_peer(DropReason::NoAddress, None)
             }
         }
-    }
-
-    /// Returns the physical address of `m` from the address book.
-    pub(super) fn address_of(&self, m: Uuid, cx: &Cx<'_>) -> Option<SocketAddr> {
-        cx.group().addresses.physical(m)
     }
 
     /// Adds a message to the open frame of `target`, and transmits any frame that this closes.
@@ -101,27 +96,17 @@ impl Transport {
         }
     }
 
-    /// Adds a message run to the frames addressed to `target`, and transmits the frames that become
-    /// full. The run must already have its seqnos.
-    pub(super) fn route_run(&mut self, target: Target, run: MessageRun, cx: &mut Cx<'_>) {
-        for full in self.bundler.add_run(target, run, &cx.group().cluster) {
-            self.transmit(full, cx);
-        }
-    }
-
     #[cold]
     fn wait_for_address(&mut self, to: Uuid, m: Message, cx: &mut Cx<'_>) {
         let len = m.listed_len(None);
         let now = cx.now;
         cx.foreign_traffic().unresolved(to, now);
         let dropped = self.unresolved.queue(to, m, len, cx.now);
-        self.count_unreachable(dropped, to, cx);
+        Self::count_unreachable(dropped, to, cx);
         if self.unresolved.start_lookup_if_due(to, cx.now) {
             cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(to));
         }
-        if cx.armed(TICK).is_none() {
-            cx.arm(TICK, cx.now + UnresolvedQueues::LOOKUP_INTERVAL);
-        }
+        cx.arm_if_idle(TICK, cx.now + UnresolvedQueues::LOOKUP_INTERVAL);
     }
 
     /// Sends the messages that waited for the address of `m`.
@@ -142,7 +127,7 @@ impl Transport {
             cx.drop_from_peer(DropReason::NoAddress, None);
         }
         for m in self.unresolved.members() {
-            if let Some(at) = self.address_of(m, cx) {
+            if let Some(at) = cx.address_of(m) {
                 self.send_resolved(m, at, cx);
             } else if self.unresolved.start_lookup_if_due(m, cx.now) {
                 cx.raise(Dir::Up, DiscoveryEvent::AddressNeeded(m));
@@ -153,7 +138,7 @@ impl Transport {
         }
     }
 
-    pub(super) fn count_unreachable(&mut self, messages: usize, m: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn count_unreachable(messages: usize, m: Uuid, cx: &mut Cx<'_>) {
         for _ in 0..messages {
             cx.drop_from_peer(DropReason::NoAddress, Some(m));
         }
@@ -193,7 +178,7 @@ impl Transport {
         let local = cx.local();
         let mut peers = Vec::with_capacity(view.members.len());
         for m in view.members.iter().filter(|m| **m != local) {
-            match self.address_of(*m, cx) {
+            match cx.address_of(*m) {
                 // A restarted process has the same address as its previous incarnation, which may
                 // still be in the view. Send only one copy to that address.
                 Some(at) if peers.contains(&at) => {}

@@ -18,7 +18,7 @@ pub(super) struct UnresolvedQueues {
     last_multicast_lookup: BTreeMap<Uuid, Time>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Queue {
     /// The messages, each with its encoded length in bytes.
     messages: VecDeque<(Message, usize)>,
@@ -51,12 +51,7 @@ impl UnresolvedQueues {
             let oldest = self.queues.iter().min_by_key(|(_, q)| q.since).map(|(m, _)| *m);
             dropped += oldest.map_or(0, |m| self.forget(m));
         }
-        let q = self.queues.entry(m).or_insert_with(|| Queue {
-            messages: VecDeque::new(),
-            bytes: 0,
-            since: now,
-            last_lookup: None,
-        });
+        let q = self.queues.entry(m).or_insert_with(|| Queue { since: now, ..Queue::default() });
         q.messages.push_back((message, len));
         q.bytes += len;
         while q.messages.len() > 1

@@ -220,10 +220,7 @@ impl Client {
     }
 
     pub(super) fn rearm(&self, cx: &mut Cx<'_>) {
-        match self.pending.values().map(|p| p.deadline).min() {
-            Some(at) => cx.arm(DEADLINE, at),
-            None => cx.disarm(DEADLINE),
-        }
+        cx.set_timer(DEADLINE, self.pending.values().map(|p| p.deadline).min());
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {

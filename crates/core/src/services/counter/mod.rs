@@ -213,11 +213,10 @@ impl Counter {
 impl Protocol for Counter {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(ProtId::COUNTER),
             interests: Interests { events: true, ..Interests::default() },
             provides: &[Facility::Service(SERVICE)],
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
-            ..Spec::new("COUNTER")
+            ..Spec::jgroups(ProtId::COUNTER)
         }
     }
 
@@ -265,8 +264,7 @@ impl Protocol for Counter {
             }
             (
                 Dir::Down,
-                Event::Membership(MembershipEvent::Closing)
-                | Event::Membership(MembershipEvent::Disconnect),
+                Event::Membership(MembershipEvent::Closing | MembershipEvent::Disconnect),
             ) => self.client.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             _ => {}

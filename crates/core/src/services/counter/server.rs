@@ -7,7 +7,7 @@ use crate::{Cx, Uuid, ViewChange};
 use alloc::vec::Vec;
 
 /// A member's counters and its role.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Server {
     config: CounterConfig,
     pub(super) table: Table,
@@ -19,9 +19,10 @@ pub(super) struct Server {
     reconciliations: u64,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 enum Role {
     /// Another member is the coordinator.
+    #[default]
     Member,
     /// This member is the coordinator, and drops requests until these members have sent their
     /// counters.
@@ -32,15 +33,7 @@ enum Role {
 
 impl Server {
     pub(super) fn new(config: CounterConfig) -> Self {
-        Self {
-            config,
-            table: Table::default(),
-            members: Vec::new(),
-            role: Role::Member,
-            changes: 0,
-            dropped: 0,
-            reconciliations: 0,
-        }
+        Self { config, ..Self::default() }
     }
 
     fn backups(&self) -> impl Iterator<Item = Uuid> {

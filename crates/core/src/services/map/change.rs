@@ -6,7 +6,6 @@
 use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::fmt;
 
 /// An update of a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,33 +59,26 @@ pub enum Change {
 }
 
 /// The reason why a key, a value or an RPC is invalid for a map.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Unusable {
     /// The key or value is null, which JGroups' map does not allow.
+    #[display("a map key or value cannot be null")]
     Null,
     /// The key or value is a `Streamable` or a `Class` in JGroups' encoding, which a state cannot hold.
+    #[display("a map key or value cannot be a Streamable or a Class")]
     Object,
     /// The key or value is a serialized Java object that is malformed or exceeds a decoder limit.
+    #[display("a serialized Java object is malformed or too complex")]
     Malformed,
     /// A non-ASCII string exceeds the capacity of its encoding (65,534 bytes).
+    #[display("a string over 65,534 bytes must be ASCII")]
     TooLong,
     /// The method is unknown, or its arguments are invalid.
+    #[display("unknown map method or invalid arguments")]
     Call,
     /// The argument of `putAll` is not a readable `java.util` map.
+    #[display("the argument of putAll is not a readable java.util map")]
     NoMap,
-}
-
-impl fmt::Display for Unusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Unusable::Null => "a map key or value cannot be null",
-            Unusable::Object => "a map key or value cannot be a Streamable or a Class",
-            Unusable::Malformed => "a serialized Java object is malformed or too complex",
-            Unusable::TooLong => "a string over 65,534 bytes must be ASCII",
-            Unusable::Call => "unknown map method or invalid arguments",
-            Unusable::NoMap => "the argument of putAll is not a readable java.util map",
-        })
-    }
 }
 
 /// The method numbers of JGroups `ReplicatedHashMap`.
@@ -112,26 +104,24 @@ impl Change {
     ///
     /// Fails if the RPC is not a change, or if a key or value cannot be in a map.
     pub fn of_call(method: i16, args: Vec<Value>) -> Result<Self, Unusable> {
-        let change = match (method, <[Value; 1]>::try_from(args)) {
-            (REMOVE, Ok([key])) => Change::Remove { key },
-            (PUT_ALL, Ok([Value::Java(stream)])) => {
+        let count = args.len();
+        let mut args = args.into_iter();
+        let mut next = || args.next().ok_or(Unusable::Call);
+        let change = match (method, count) {
+            (PUT, 2) => Change::Put { key: next()?, value: next()? },
+            (PUT_IF_ABSENT, 2) => Change::PutIfAbsent { key: next()?, value: next()? },
+            (PUT_ALL, 1) => {
+                let Value::Java(stream) = next()? else { return Err(Unusable::Call) };
                 Change::PutAll(java_map::read(&stream).map_err(|_| Unusable::NoMap)?)
             }
-            (_, Ok(_)) => return Err(Unusable::Call),
-            (_, Err(args)) => match (method, <[Value; 2]>::try_from(args)) {
-                (PUT, Ok([key, value])) => Change::Put { key, value },
-                (PUT_IF_ABSENT, Ok([key, value])) => Change::PutIfAbsent { key, value },
-                (REMOVE_IF_EQUALS, Ok([key, value])) => Change::RemoveIfEquals { key, value },
-                (REPLACE, Ok([key, value])) => Change::Replace { key, value },
-                (_, Ok(_)) => return Err(Unusable::Call),
-                (_, Err(args)) => match (method, <[Value; 3]>::try_from(args)) {
-                    (REPLACE_IF_EQUALS, Ok([key, expected, value])) => {
-                        Change::ReplaceIfEquals { key, expected, value }
-                    }
-                    (CLEAR, Err(args)) if args.is_empty() => Change::Clear,
-                    _ => return Err(Unusable::Call),
-                },
-            },
+            (REMOVE, 1) => Change::Remove { key: next()? },
+            (REMOVE_IF_EQUALS, 2) => Change::RemoveIfEquals { key: next()?, value: next()? },
+            (REPLACE, 2) => Change::Replace { key: next()?, value: next()? },
+            (REPLACE_IF_EQUALS, 3) => {
+                Change::ReplaceIfEquals { key: next()?, expected: next()?, value: next()? }
+            }
+            (CLEAR, 0) => Change::Clear,
+            _ => return Err(Unusable::Call),
         };
         change.check()?;
         Ok(change)
@@ -170,24 +160,15 @@ impl Change {
         match self {
             Change::Put { key, value }
             | Change::PutIfAbsent { key, value }
-            | Change::Replace { key, value } => {
-                check_key(key)?;
-                check_value(value)
+            | Change::Replace { key, value } => check_key(key).and(check_value(value)),
+            Change::PutAll(entries) => {
+                entries.iter().try_for_each(|(key, value)| check_key(key).and(check_value(value)))
             }
-            Change::PutAll(entries) => entries.iter().try_for_each(|(key, value)| {
-                check_key(key)?;
-                check_value(value)
-            }),
             Change::Remove { key } => check_key(key),
             // An expected value is compared, so it has the same requirements as a key.
-            Change::RemoveIfEquals { key, value } => {
-                check_key(key)?;
-                check_key(value)
-            }
+            Change::RemoveIfEquals { key, value } => check_key(key).and(check_key(value)),
             Change::ReplaceIfEquals { key, expected, value } => {
-                check_key(key)?;
-                check_key(expected)?;
-                check_value(value)
+                check_key(key).and(check_key(expected)).and(check_value(value))
             }
             Change::Clear => Ok(()),
         }

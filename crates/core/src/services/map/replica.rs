@@ -3,10 +3,8 @@
 use super::{Change, Unusable};
 use crate::wire::{DecodeError, Value, java_map};
 use alloc::collections::BTreeMap;
-use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt;
 
 /// The entries of the map at one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,21 +51,13 @@ pub struct Lost {
 }
 
 /// The reason why a snapshot cannot be created or installed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum SnapshotError {
     /// The state is not a readable `java.util` map.
+    #[display("the state is not a java.util map: {_0}")]
     Unreadable(DecodeError),
     /// The state has a key or value that cannot be in a map.
     Entry(Unusable),
-}
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::Unreadable(why) => write!(f, "the state is not a java.util map: {why}"),
-            SnapshotError::Entry(why) => f.write_str(&why.to_string()),
-        }
-    }
 }
 
 impl Replica {

@@ -30,10 +30,11 @@ pub enum ReplicatorAction {
 }
 
 /// The progress of adopting the surviving replica in the current view.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum SyncPhase {
     /// A view was installed, or a change was missed. The replica is chosen when
     /// any running fetch has ended.
+    #[default]
     ViewInstalled,
     /// Fetching the state from each source in succession, with the reasons for the failures so far.
     Fetching(Vec<String>),
@@ -43,7 +44,7 @@ enum SyncPhase {
 /// A member's replica and the state machine that keeps it equal to the others.
 ///
 /// It is created for a member that is about to join and has requested a state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Replicator {
     local: Uuid,
     replica: Replica,
@@ -68,18 +69,7 @@ impl Replicator {
     /// Creates an empty replica for the member `local`.
     #[must_use]
     pub fn new(local: Uuid) -> Self {
-        Self {
-            local,
-            replica: Replica::default(),
-            view: None,
-            stage: SyncPhase::ViewInstalled,
-            fetch_running: true,
-            is_stale: false,
-            has_merged: false,
-            merged: None,
-            sources: Vec::new(),
-            pending_actions: VecDeque::new(),
-        }
+        Self { local, fetch_running: true, ..Self::default() }
     }
 
     /// Returns the replica.

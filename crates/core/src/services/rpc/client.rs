@@ -13,15 +13,13 @@ use super::{
     Call, CallAnswer, CallOutcome, Filter, Invocation, MAX_CALLS, MemberResponse, Status,
     Unreachable, Wait, forms,
 };
-#[cfg(feature = "mutants")]
-use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
 use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use crate::{
-    Cx, Dir, FlowEvent, Message, OpId, SendRefusal, SendToken, TimerKey, Uuid, ViewChange, ViewId,
-    Withdrawal, wire,
+    Cx, Dir, FlowEvent, Message, Mutant, OpId, SendRefusal, SendToken, TimerKey, Uuid, ViewChange,
+    ViewId, Withdrawal, wire,
 };
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -159,7 +157,6 @@ impl RpcClient {
         let all = skipped().all(|m| m == local)
             && target_count == open.len()
             && !open.iter().any(|m| capabilities::is_administrative(*m));
-        #[cfg(feature = "mutants")]
         let all = all || cx.mutant(Mutant::SubsetIsMulticast) && 2 * open.len() > members.len();
         if common && open.len() > 1 && all && !call.only_unicasts {
             let excluded: Vec<Address> = skipped().map(Address::from).collect();
@@ -297,11 +294,8 @@ impl RpcClient {
     /// merge, because they will not respond.
     #[cold]
     pub(crate) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
-        let survives = |m: Uuid| view.keeps(m);
-        #[cfg(feature = "mutants")]
         let merged = cx.mutant(Mutant::MergedTargetsAwaited);
-        #[cfg(feature = "mutants")]
-        let survives = |m: Uuid| survives(m) || (merged && view.contains(m));
+        let survives = |m: Uuid| view.keeps(m) || (merged && view.contains(m));
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
             // A view that was held during a state transfer may be older than the view in which the
@@ -362,7 +356,6 @@ impl RpcClient {
 
     fn end_if_done(&mut self, id: i64, cx: &mut Cx<'_>) {
         let done = self.pending.get(&id).is_some_and(Pending::is_done);
-        #[cfg(feature = "mutants")]
         let done = done
             || cx.mutant(Mutant::ErrorCountsAsValue)
                 && self.pending.get(&id).is_some_and(Pending::has_first_error);
@@ -433,10 +426,7 @@ impl Pending {
                 Wait::All => false,
             }
     }
-}
 
-#[cfg(feature = "mutants")]
-impl Pending {
     fn has_first_error(&self) -> bool {
         let error = |t: &Target| matches!(t.state, State::Resolved(Status::Failed(_)));
         self.wait == Wait::First && self.targets.iter().any(error)

@@ -1,7 +1,7 @@
 //! The payload formats of RPC requests and responses.
 //!
 //! Between rgroups members, both are the payload of a BytesMessage. Like an application's payload,
-//! it is opaque to everything but its receiver (docs/reference/wire-extensions.md). With JGroups
+//! it is opaque to everything but its receiver (docs/reference/wire-format.md). With JGroups
 //! members, a request is an ObjectMessage with a MethodCall, or the bytes that a
 //! `MessageDispatcher` sends. A response has the format of its request.
 //!
@@ -88,13 +88,8 @@ pub(crate) fn write_request(
             call.encode(&mut out);
             Body::bytes(out)
         }
-        (Invocation::Values(call), PayloadFormat::Object | PayloadFormat::DispatcherBytes) => {
-            Body::object(call.to_object())
-        }
-        (
-            Invocation::Bytes { args, .. },
-            PayloadFormat::Object | PayloadFormat::DispatcherBytes,
-        ) => Body::Bytes(Some(args.clone())),
+        (Invocation::Values(call), _) => Body::object(call.to_object()),
+        (Invocation::Bytes { args, .. }, _) => Body::Bytes(Some(args.clone())),
     }
 }
 
@@ -123,15 +118,9 @@ pub(crate) fn read_request(
         Body::Bytes(Some(bytes)) | Body::Nio { bytes: Some(bytes), .. } if from_rgroups => {
             (PayloadFormat::Rgroups, read_rgroups_request(bytes, decoders))
         }
-        Body::Bytes(bytes) | Body::Nio { bytes, .. } => {
-            let args = bytes.clone().unwrap_or_default();
-            (
-                PayloadFormat::DispatcherBytes,
-                Some(Invocation::Bytes { method: String::new(), args }.into()),
-            )
-        }
-        Body::Empty => {
-            let invocation = Invocation::Bytes { method: String::new(), args: Bytes::new() };
+        Body::Bytes(_) | Body::Nio { .. } | Body::Empty => {
+            let args = body.as_bytes().cloned().unwrap_or_default();
+            let invocation = Invocation::Bytes { method: String::new(), args };
             (PayloadFormat::DispatcherBytes, Some(invocation.into()))
         }
         Body::Object(Some(object)) => {
@@ -141,13 +130,7 @@ pub(crate) fn read_request(
             };
             (PayloadFormat::Object, call.map(|call| Invocation::Values(call).into()))
         }
-        Body::Object(None)
-        | Body::Long(_)
-        | Body::Composite(_)
-        | Body::Fragment(_)
-        | Body::Batch { .. }
-        | Body::User(..)
-        | Body::Opaque(_) => (PayloadFormat::Object, None),
+        _ => (PayloadFormat::Object, None),
     }
 }
 
@@ -212,12 +195,8 @@ pub(crate) fn write_response(
         (CallAnswer::NoSuchMethod, PayloadFormat::Rgroups) => {
             Body::bytes([NO_SUCH_METHOD].to_vec())
         }
-        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, PayloadFormat::Object) => {
-            value_body(&exception(answer))
-        }
-        (CallAnswer::Failed(_) | CallAnswer::NoSuchMethod, PayloadFormat::DispatcherBytes) => {
-            Body::Bytes(Some(buffer(&exception(answer))))
-        }
+        (_, PayloadFormat::Object) => value_body(&exception(answer)),
+        (_, PayloadFormat::DispatcherBytes) => Body::Bytes(Some(buffer(&exception(answer)))),
     };
     (kind, body)
 }
@@ -279,30 +258,22 @@ fn encode_failure(failure: &Failure) -> Vec<u8> {
 /// Converts a failure into a serialized exception of the Java standard library.
 #[cold]
 fn exception(answer: &CallAnswer) -> Value {
-    let (exception, text) = match answer {
-        CallAnswer::Failed(Failure::Error { message, .. }) => {
-            (JavaException::Runtime, message.as_str())
-        }
-        CallAnswer::Failed(Failure::Typed(_)) => (JavaException::Runtime, "the handler failed"),
-        CallAnswer::Failed(Failure::ShuttingDown) => {
-            (JavaException::Runtime, "not executed: the member is shutting down")
-        }
-        CallAnswer::Failed(Failure::Overloaded) => {
-            (JavaException::Runtime, "overloaded: too many concurrent requests")
-        }
-        CallAnswer::Failed(Failure::Unreadable) => {
-            (JavaException::Runtime, "failed to decode the request: not a MethodCall with values")
-        }
-        CallAnswer::Failed(Failure::CoveredByState) => (JavaException::Runtime, IN_STATE_TEXT),
-        CallAnswer::Failed(Failure::MissingFromState) => (
-            JavaException::Runtime,
-            "not executed: the state that this member fetched lacks the RPC",
-        ),
-        CallAnswer::NoSuchMethod | CallAnswer::Done(_) => {
-            (JavaException::NoSuchMethod, "no handler is registered for this method")
+    let CallAnswer::Failed(failure) = answer else {
+        let text = "no handler is registered for this method";
+        return Value::Java(throwable::write(JavaException::NoSuchMethod, text));
+    };
+    let text = match failure {
+        Failure::Error { message, .. } => message.as_str(),
+        Failure::Typed(_) => "the handler failed",
+        Failure::ShuttingDown => "not executed: the member is shutting down",
+        Failure::Overloaded => "overloaded: too many concurrent requests",
+        Failure::Unreadable => "failed to decode the request: not a MethodCall with values",
+        Failure::CoveredByState => IN_STATE_TEXT,
+        Failure::MissingFromState => {
+            "not executed: the state that this member fetched lacks the RPC"
         }
     };
-    Value::Java(throwable::write(exception, text))
+    Value::Java(throwable::write(JavaException::Runtime, text))
 }
 
 /// Builds the ObjectMessage body for a value, wrapped as by JGroups `ObjectMessage`.
@@ -346,12 +317,10 @@ pub(crate) fn read_response(
             }));
         }
         (PayloadFormat::Rgroups, CorrelatorKind::Failure) => return read_failure(body.as_bytes()?),
-        (PayloadFormat::Object | PayloadFormat::DispatcherBytes, CorrelatorKind::Response) => {
+        (_, CorrelatorKind::Response) => {
             return value_of(body).map(|v| CallAnswer::Done(Reply::Value(v)));
         }
-        (PayloadFormat::Object | PayloadFormat::DispatcherBytes, CorrelatorKind::Failure) => {
-            value_of(body)?
-        }
+        (_, CorrelatorKind::Failure) => value_of(body)?,
     };
     let thrown = match &thrown {
         Value::Java(stream) => throwable::read(stream),
@@ -404,13 +373,7 @@ fn value_of(body: &Body) -> Option<Value> {
             Object::Wrapped(Some(buffer)) => Value::decode_buffer(buffer.clone()).ok()?,
             other => Value::from(other),
         },
-        Body::Composite(_)
-        | Body::Fragment(_)
-        | Body::Batch { .. }
-        | Body::User(..)
-        | Body::Opaque(_) => {
-            return None;
-        }
+        _ => return None,
     })
 }
 

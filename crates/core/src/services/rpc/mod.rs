@@ -82,16 +82,11 @@ impl ServiceRequest for Respond {
 
 /// Decides whether a member's reply is acceptable (JGroups `RspFilter.isAcceptable`). A filter is
 /// equal only to its clones.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Filter")]
 pub struct Filter(pub Arc<Accepts>);
 
 type Accepts = dyn Fn(Uuid, &Reply) -> bool + Send + Sync;
-
-impl core::fmt::Debug for Filter {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("Filter")
-    }
-}
 
 impl PartialEq for Filter {
     fn eq(&self, other: &Self) -> bool {

@@ -79,7 +79,7 @@ impl EndedRpc<'_> {
     }
 
     fn is_removed(&self, h: &History, m: Uuid, v: &View) -> bool {
-        !v.contains(m) || v.merges_from_different_views(h.id(self.rpc.record.caller), m)
+        !v.contains(m) || !v.from_same_view(h.id(self.rpc.record.caller), m)
     }
 
     /// [`Invariant::RpcResults`]: there is one row for each explicit target, or for each member of

@@ -408,7 +408,7 @@ impl<'a> TailChecker<'a> {
         let is_java = |m: Uuid| !capabilities::is_rgroups(m);
         if p.survivors().any(is_java) || self.ordered && p.to.members.iter().copied().any(is_java) {
             Some(Exemption::JavaMembers)
-        } else if p.survivors().any(|m| p.to.merges_from_different_views(local, m)) {
+        } else if p.survivors().any(|m| !p.to.from_same_view(local, m)) {
             Some(Exemption::TailInMerge)
         } else if timed_out
             && was_unreachable(h, &self.faults, &incarnations, incomplete.since, incomplete.at)
@@ -546,8 +546,7 @@ impl<'a> TailChecker<'a> {
         self.ordered
             && m == p.from.coordinator()
             && p.to.is_merge()
-            && (p.to.coordinator() != m
-                || p.to.merges_from_different_views(self.h.id(p.incarnation), m))
+            && (p.to.coordinator() != m || !p.to.from_same_view(self.h.id(p.incarnation), m))
     }
 }
 

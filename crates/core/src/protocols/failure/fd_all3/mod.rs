@@ -23,7 +23,6 @@ mod roll_call;
 
 use super::report_suspects;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::types::batch::ProtIdSet;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Address, Body, Extension, Header, Message as WireMessage, ProtId};
@@ -68,9 +67,8 @@ attributes! {
 }
 
 /// The configuration of either protocol.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct HeartbeatSettings {
-    name: &'static str,
     id: ProtId,
     timeout: Duration,
     interval: Duration,
@@ -81,14 +79,7 @@ pub struct HeartbeatSettings {
 
 impl From<FdAll3Config> for HeartbeatSettings {
     fn from(FdAll3Config { timeout, interval, monitors }: FdAll3Config) -> Self {
-        Self {
-            name: "FD_ALL3",
-            id: ProtId::FD_ALL3,
-            timeout,
-            interval,
-            check_interval: None,
-            monitors,
-        }
+        Self { id: ProtId::FD_ALL3, timeout, interval, check_interval: None, monitors }
     }
 }
 
@@ -97,7 +88,7 @@ impl From<FdAllConfig> for HeartbeatSettings {
         FdAllConfig { timeout, interval, timeout_check_interval, monitors }: FdAllConfig,
     ) -> Self {
         let check_interval = Some(timeout_check_interval).filter(|check| *check < interval);
-        Self { name: "FD_ALL", id: ProtId::FD_ALL, timeout, interval, check_interval, monitors }
+        Self { id: ProtId::FD_ALL, timeout, interval, check_interval, monitors }
     }
 }
 
@@ -164,7 +155,7 @@ impl Peer {
 }
 
 /// The FD_ALL3 or FD_ALL protocol. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FdAll3 {
     config: HeartbeatSettings,
     peers: BTreeMap<Uuid, Peer>,
@@ -187,19 +178,7 @@ impl FdAll3 {
     /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: impl Into<HeartbeatSettings>) -> Self {
-        Self {
-            config: config.into(),
-            peers: BTreeMap::new(),
-            monitors: None,
-            roll_call: RollCall::Idle,
-            suspects: BTreeMap::new(),
-            multicast_since_tick: false,
-            unchecked_intervals: 0,
-            roll_calls: 0,
-            heartbeats_sent: 0,
-            heartbeats_received: 0,
-            suspicions: 0,
-        }
+        Self { config: config.into(), ..Self::default() }
     }
 
     /// With sparse monitoring, a message counts only if its sender expects to hear from this member
@@ -388,8 +367,6 @@ fn is_of_reliable_multicast(m: &Message) -> bool {
 impl Protocol for FdAll3 {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.config.name,
-            id: Some(self.config.id),
             interests: Interests {
                 down: Traffic::Both,
                 up: Traffic::Both,
@@ -400,6 +377,7 @@ impl Protocol for FdAll3 {
             provides: &[Facility::FailureDetection],
             needs_below: &[Facility::Transport],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(self.config.id)
         }
     }
 
@@ -436,10 +414,7 @@ impl Protocol for FdAll3 {
         if self.is_sign_of_life(batch) {
             self.alive(batch.src, batch.multicast, cx);
         }
-        let ids = batch.header_ids();
-        if ids.intersects(ProtIdSet::of(self.config.id))
-            || ids.intersects(ProtIdSet::of(ProtId::FD_ALL3))
-        {
+        if batch.may_have(self.config.id) || batch.may_have(ProtId::FD_ALL3) {
             let src = batch.src;
             batch.retain(|m| {
                 if let Some(Extension::RollCall(overdue)) = m.headers.extension_of(ProtId::FD_ALL3)

@@ -23,8 +23,9 @@ const DELEGATION_THRESHOLD: usize = 32;
 const MAX_DELEGATES: usize = 8;
 
 /// This member's part in roll calls. All times are in running time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum RollCall {
+    #[default]
     Idle,
     /// This member will call unless an older one does so first.
     Scheduled {

@@ -153,7 +153,7 @@ impl AnnouncedPorts {
             FdSockHeader::GET_CACHE_RSP => {
                 match FdSockCache::from_bytes(body.as_bytes().cloned().unwrap_or_default()) {
                     Ok(cache) => cache.0.iter().for_each(|(m, at)| self.learn(m.as_ref(), *at, cx)),
-                    Err(error) => cx.drop_undecodable(error, cx.group().addresses.physical(src)),
+                    Err(error) => cx.drop_undecodable(error, cx.address_of(src)),
                 }
             }
             _ => cx.drop_from_peer(DropReason::Malformed, Some(src)),

@@ -112,7 +112,7 @@ const SUSPICION_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The FD_SOCK2 or FD_SOCK protocol. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FdSock2 {
     config: FdSock2Config,
     /// Set if the protocol is FD_SOCK.
@@ -155,9 +155,10 @@ enum PortHistory {
 }
 
 /// The state of the connection to the right-hand neighbour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Watch {
     /// There is no neighbour.
+    #[default]
     None,
     /// The neighbour's ports are being searched.
     Searching { neighbour: Uuid },
@@ -179,7 +180,7 @@ impl Watch {
 }
 
 /// The backoff state of a member that was suspected wrongly.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct SuspicionBackoff {
     /// The number of false suspicions.
     times: u32,
@@ -190,22 +191,7 @@ impl FdSock2 {
     /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: FdSock2Config) -> Self {
-        Self {
-            config,
-            announced: None,
-            watch: Watch::None,
-            searches: Vec::new(),
-            suspects: BTreeMap::new(),
-            accused: BTreeSet::new(),
-            cleared: BTreeMap::new(),
-            ports: BTreeMap::new(),
-            is_behind_proxy: false,
-            is_isolated: false,
-            leaving: false,
-            next_conn: 0,
-            suspect_events: 0,
-            unreachable: 0,
-        }
+        Self { config, ..Self::default() }
     }
 
     /// Returns the run of suspected members that directly follow this one in the view (wrapping
@@ -279,7 +265,7 @@ impl FdSock2 {
     fn search(&mut self, member: Uuid, purpose: ScanPurpose, cx: &mut Cx<'_>) -> bool {
         let at = match &self.announced {
             Some(announced) => announced.of(member, cx),
-            None => cx.group().addresses.physical(member),
+            None => cx.address_of(member),
         };
         let Some(at) = at else { return false };
         let search = PortScan::new(member, at, purpose);
@@ -314,13 +300,9 @@ impl FdSock2 {
     /// Advances a search with the outcome for its current port.
     fn on_probe_outcome(&mut self, conn: ConnId, outcome: ProbeOutcome, cx: &mut Cx<'_>) {
         let Some(mut search) = self.take_search(conn, cx) else { return };
-        match outcome {
-            ProbeOutcome::Refused | ProbeOutcome::Closed => {}
-            ProbeOutcome::Silent | ProbeOutcome::OtherMember | ProbeOutcome::Member => {
-                if outcome != ProbeOutcome::Member || search.purpose != ScanPurpose::Watch {
-                    self.stream(StreamOp::Close { conn }, cx);
-                }
-            }
+        let is_open = !matches!(outcome, ProbeOutcome::Refused | ProbeOutcome::Closed);
+        if is_open && (outcome != ProbeOutcome::Member || search.purpose != ScanPurpose::Watch) {
+            self.stream(StreamOp::Close { conn }, cx);
         }
         if outcome == ProbeOutcome::Closed {
             // The port accepted the connection, but its process ended before it responded.
@@ -451,21 +433,23 @@ impl FdSock2 {
             return;
         }
         self.ports.insert(member, PortHistory::Accepted);
-        let is_scanned =
-            self.searches.iter().any(|s| s.member == member && s.purpose == ScanPurpose::Verify);
-        if self.suspects.contains_key(&member) && !is_scanned && !self.leaving {
+        if self.suspects.contains_key(&member) {
+            self.verify(member, cx);
+        }
+    }
+
+    /// Starts to scan the ports of a suspect, unless such a scan is running.
+    fn verify(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        let verifies = |s: &PortScan| s.member == member && s.purpose == ScanPurpose::Verify;
+        if !self.leaving && !self.searches.iter().any(verifies) {
             self.search(member, ScanPurpose::Verify, cx);
         }
     }
 
     /// Handles a SUSPECT message from `by`.
     fn receive_suspects(&mut self, by: Uuid, members: &[Address], cx: &mut Cx<'_>) {
-        let local = cx.local();
-        let list: Vec<Uuid> = members
-            .iter()
-            .filter_map(Address::uuid)
-            .filter(|m| *m != local && cx.is_member(*m))
-            .collect();
+        let mut list: Vec<Uuid> = members.iter().filter_map(Address::uuid).collect();
+        list.retain(|m| *m != cx.local() && cx.is_member(*m));
         let repeated = list.iter().any(|m| self.suspects.contains_key(m));
         for member in list.iter().copied() {
             let reported = Suspicion { member, by, why: Evidence::ReportedByPeer };
@@ -514,10 +498,7 @@ impl FdSock2 {
                     cx.notify_app(AppEvent::Network(NetworkNotice::MonitorRefused { member: m }));
                 }
                 self.accused.remove(&m);
-                let entry = self
-                    .cleared
-                    .entry(m)
-                    .or_insert(SuspicionBackoff { times: 0, backoff_until: cx.now });
+                let entry = self.cleared.entry(m).or_default();
                 let time = SUSPICION_BACKOFF * 2u32.saturating_pow(entry.times.min(8));
                 entry.times += 1;
                 entry.backoff_until = cx.now + time.min(MAX_SUSPICION_BACKOFF);
@@ -647,12 +628,11 @@ fn decode_frame(frame: Bytes) -> Result<(Uuid, FdSock2Header), DecodeError> {
 impl Protocol for FdSock2 {
     fn spec(&self) -> Spec {
         Spec {
-            name: if self.announced.is_some() { "FD_SOCK" } else { "FD_SOCK2" },
-            id: Some(self.id()),
             interests: Interests { events: true, deferrable_timers: true, ..Interests::default() },
             provides: &[Facility::FailureDetection],
             needs_below: &[Facility::Transport],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(self.id())
         }
     }
 
@@ -742,14 +722,8 @@ impl Protocol for FdSock2 {
                 for m in list {
                     if self.is_proxied(*m) {
                         cx.raise(Dir::Up, FailureEvent::ConnectionInconclusive(*m));
-                        continue;
-                    }
-                    let known = self
-                        .searches
-                        .iter()
-                        .any(|s| s.member == *m && s.purpose == ScanPurpose::Verify);
-                    if !known && !self.leaving && cx.is_member(*m) {
-                        self.search(*m, ScanPurpose::Verify, cx);
+                    } else if cx.is_member(*m) {
+                        self.verify(*m, cx);
                     }
                 }
             }

@@ -40,9 +40,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 static PADDING: [u8; 9_216] = [0; 9_216];
 
 /// What has happened to the transport's connection during a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Connection {
     /// It has not broken, or the transport has no connections.
+    #[default]
     Intact,
     Broken,
     /// It broke, and a new one has carried small packets.
@@ -52,7 +53,7 @@ enum Connection {
 }
 
 /// A peer that does not respond to this member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LinkCheck {
     /// When the check began, in running time.
     since: Time,
@@ -115,14 +116,8 @@ impl VerifySuspect2 {
             }
             None => {
                 let last_seqno = last_seqno(cx);
-                let check = LinkCheck {
-                    since: now,
-                    probed_at: now,
-                    alive_since: None,
-                    last_seqno,
-                    removed: None,
-                    connection: Connection::Intact,
-                };
+                let check =
+                    LinkCheck { since: now, probed_at: now, last_seqno, ..LinkCheck::default() };
                 self.link_checks.insert(peer, check);
             }
         }
@@ -139,9 +134,7 @@ impl VerifySuspect2 {
         if let Some(check) = self.link_checks.get_mut(&peer) {
             check.connection = Connection::Broken;
         }
-        if cx.armed(REPEAT_LINK_CHECKS).is_none() {
-            cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
-        }
+        cx.arm_if_idle(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
     }
 
     pub(super) fn repeat_link_checks(&mut self, cx: &mut Cx<'_>) {

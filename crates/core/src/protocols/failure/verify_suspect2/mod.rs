@@ -31,8 +31,8 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
-    Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Query,
-    Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+    Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Mutant,
+    Query, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -66,9 +66,8 @@ attributes! {
 }
 
 /// The configuration, name and protocol id of VERIFY_SUSPECT2 or VERIFY_SUSPECT.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Verification {
-    name: &'static str,
     id: ProtId,
     timeout: Duration,
     num_msgs: u32,
@@ -76,15 +75,13 @@ pub struct Verification {
 
 impl From<VerifySuspect2Config> for Verification {
     fn from(c: VerifySuspect2Config) -> Self {
-        let (name, id) = ("VERIFY_SUSPECT2", ProtId::VERIFY_SUSPECT2);
-        Self { name, id, timeout: c.timeout, num_msgs: c.num_msgs }
+        Self { id: ProtId::VERIFY_SUSPECT2, timeout: c.timeout, num_msgs: c.num_msgs }
     }
 }
 
 impl From<VerifySuspectConfig> for Verification {
     fn from(c: VerifySuspectConfig) -> Self {
-        let (name, id) = ("VERIFY_SUSPECT", ProtId::VERIFY_SUSPECT);
-        Self { name, id, timeout: c.timeout, num_msgs: c.num_msgs }
+        Self { id: ProtId::VERIFY_SUSPECT, timeout: c.timeout, num_msgs: c.num_msgs }
     }
 }
 
@@ -133,7 +130,7 @@ impl Suspect {
 }
 
 /// The VERIFY_SUSPECT2 or VERIFY_SUSPECT protocol. See the module documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct VerifySuspect2 {
     config: Verification,
     suspects: BTreeMap<Uuid, Suspect>,
@@ -160,18 +157,7 @@ impl VerifySuspect2 {
     /// Creates the protocol with the given configuration.
     #[must_use]
     pub fn new(config: impl Into<Verification>) -> Self {
-        Self {
-            config: config.into(),
-            suspects: BTreeMap::new(),
-            reported: BTreeSet::new(),
-            helper: IndirectProbes::default(),
-            link_checks: BTreeMap::new(),
-            quarantined: BTreeMap::new(),
-            verified: 0,
-            cleared: 0,
-            indirect_responses: 0,
-            links_without_progress: 0,
-        }
+        Self { config: config.into(), ..Self::default() }
     }
 
     fn probe_interval(&self) -> Duration {
@@ -192,13 +178,9 @@ impl VerifySuspect2 {
             if member == cx.local() || !cx.is_member(member) {
                 continue;
             }
-            let deadline = since + self.config.timeout;
+            let skips_verification = cx.mutant(Mutant::SuspicionUnverified);
+            let deadline = if skips_verification { since } else { since + self.config.timeout };
             let next_probe = since + self.probe_interval();
-            #[cfg(feature = "mutants")]
-            let deadline = match cx.mutant(crate::stack::mutants::Mutant::SuspicionUnverified) {
-                true => since,
-                false => deadline,
-            };
             self.suspects.insert(
                 member,
                 Suspect {
@@ -225,8 +207,7 @@ impl VerifySuspect2 {
     /// Clears the suspicion of `m`. Notifies the detectors below, and GMS in case it already
     /// suspects `m`.
     fn clear(&mut self, m: Uuid, cx: &mut Cx<'_>) {
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::SuspicionKept) {
+        if cx.mutant(Mutant::SuspicionKept) {
             return;
         }
         let was_reported = self.reported.remove(&m);
@@ -260,14 +241,9 @@ impl VerifySuspect2 {
         }
         self.postpone_while_unhealthy(cx);
         let together_at = self.together_at();
-        let expired = |(m, s): (&Uuid, &Suspect)| {
-            (s.expires_at(together_at) <= now).then_some(Suspicion {
-                member: *m,
-                by: s.by,
-                why: s.why,
-            })
-        };
-        let due: Vec<Suspicion> = self.suspects.iter().filter_map(expired).collect();
+        let expired = self.suspects.iter().filter(|(_, s)| s.expires_at(together_at) <= now);
+        let due: Vec<_> =
+            expired.map(|(&member, s)| Suspicion { member, by: s.by, why: s.why }).collect();
         for Suspicion { member, by, why } in due.iter().copied() {
             self.suspects.remove(&member);
             self.reported.insert(member);
@@ -381,8 +357,6 @@ fn probe(id: ProtId, m: Uuid, cx: &mut Cx<'_>) {
 impl Protocol for VerifySuspect2 {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.config.name,
-            id: Some(self.config.id),
             interests: Interests {
                 up_with: Some(ProtId::VERIFY_SUSPECT2),
                 events: true,
@@ -392,6 +366,7 @@ impl Protocol for VerifySuspect2 {
             provides: &[Facility::Verification],
             needs_below: &[Facility::FailureDetection],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(self.config.id)
         }
     }
 

@@ -56,9 +56,7 @@ impl VerifySuspect2 {
                 Quarantine { earliest_end: cx.now + NOTICE_VALIDITY, probed_until: None };
             self.quarantined.insert(member, quarantine);
         }
-        if cx.armed(PROBE_QUARANTINED).is_none() {
-            cx.arm(PROBE_QUARANTINED, cx.now + PROBE_INTERVAL);
-        }
+        cx.arm_if_idle(PROBE_QUARANTINED, cx.now + PROBE_INTERVAL);
     }
 
     pub(super) fn probe_quarantined(&mut self, cx: &mut Cx<'_>) {

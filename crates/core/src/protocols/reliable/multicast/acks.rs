@@ -45,7 +45,7 @@ impl Position {
 }
 
 /// The acknowledgement state for both sending and receiving.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Acks {
     capacity: Capacity,
     /// The position of each other member of the view.
@@ -72,15 +72,9 @@ impl Acks {
     pub(super) fn new(capacity: Capacity) -> Self {
         Self {
             capacity,
-            table: BTreeMap::new(),
-            loopback_tracker: AckTracker::new(0, 0),
             backlog: Backlog::new(Pool::Multicast),
-            counts_bytes: false,
             counts_consumption: true,
-            suspensions: Suspensions::default(),
-            last_epoch: 0,
-            sent: 0,
-            received: 0,
+            ..Self::default()
         }
     }
 

@@ -19,7 +19,7 @@ use crate::types::message::is_membership_message;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Flags, Header};
 use crate::{
-    Batch, Cx, Dir, Duration, FlowEvent, Group, Message, Time, TimerKey, Trace, Uuid, wire,
+    Batch, Cx, Dir, Duration, FlowEvent, Group, Message, Mutant, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -273,8 +273,7 @@ impl ReliableMulticast {
         let Announcing::Confirming(confirmed) = &self.send_state.announcing else { return };
         let last = self.send_state.to_confirm;
         let stable = last.wrapping_sub(self.send_state.window.low()) <= 0;
-        #[cfg(feature = "mutants")]
-        let stable = stable || cx.mutant(crate::stack::mutants::Mutant::TailNotConfirmed);
+        let stable = stable || cx.mutant(Mutant::TailNotConfirmed);
         let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
         let (rgroups, jgroups): (Vec<Uuid>, Vec<Uuid>) = cx
             .group()

@@ -100,11 +100,16 @@ pub(super) enum Purging {
     ByAcknowledgement(Capacity),
 }
 
+impl Default for Purging {
+    fn default() -> Self {
+        Self::ByStability { own_limit: 0 }
+    }
+}
+
 /// The settings of [`ReliableMulticast`](super::ReliableMulticast), converted from a
 /// [`Nakack2Config`] or a [`Nakack4Config`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct MulticastSettings {
-    pub(super) name: &'static str,
     pub(super) id: ProtId,
     pub(super) purging: Purging,
     pub(super) xmit_interval: Duration,
@@ -124,7 +129,6 @@ impl From<Nakack2Config> for MulticastSettings {
     fn from(c: Nakack2Config) -> Self {
         let bytes = c.retain_limit.0;
         Self {
-            name: "NAKACK2",
             id: ProtId::NAKACK2,
             purging: Purging::ByStability { own_limit: c.own_limit.0 },
             xmit_interval: c.xmit_interval,
@@ -148,7 +152,6 @@ impl From<Nakack4Config> for MulticastSettings {
         let bytes = c.capacity_bytes.0;
         let capacity = Capacity::new(c.capacity, bytes, c.ack_threshold, !c.dynamic_buffers);
         Self {
-            name: "NAKACK4",
             id: ProtId::NAKACK4,
             purging: Purging::ByAcknowledgement(capacity),
             xmit_interval: c.xmit_interval,

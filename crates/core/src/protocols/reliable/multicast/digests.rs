@@ -14,7 +14,7 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::wire::{self, Extension, SeqnoPair};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent,
+    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, Mutant,
     PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
@@ -229,8 +229,7 @@ impl ReliableMulticast {
                 Some(s) => &mut s.window,
                 None => continue,
             };
-            #[cfg(feature = "mutants")]
-            if cx.mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly) {
+            if cx.mutant(Mutant::WindowPurgedTooEarly) {
                 window.purge(window.delivered());
             }
             if let Some(upto) = window.purge(pair.delivered) {

@@ -19,7 +19,6 @@ mod announce;
 mod config;
 mod digests;
 mod early_multicasts;
-mod invariants;
 mod leave_ack;
 mod receipts;
 mod receive;
@@ -58,7 +57,7 @@ use repair::{REPAIR, Repair};
 use responder::RecentRetransmissions;
 
 /// The reliable multicast layer (JGroups `NAKACK2` or `NAKACK4`).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReliableMulticast {
     settings: MulticastSettings,
     /// The send window of this member's own multicasts.
@@ -98,11 +97,12 @@ pub struct ReliableMulticast {
 }
 
 /// Whether multicasts from other members are delivered.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Phase {
     /// The join is not complete, so multicasts are queued.
     Joining(EarlyMulticasts),
     /// The join is complete, and multicasts are delivered.
+    #[default]
     Joined,
 }
 
@@ -137,10 +137,7 @@ impl ReliableMulticast {
     /// Creates the layer from a [`Nakack2Config`] or a [`Nakack4Config`].
     #[must_use]
     pub fn new(config: impl Into<MulticastSettings>) -> Self {
-        Self::with(config.into())
-    }
-
-    fn with(settings: MulticastSettings) -> Self {
+        let settings = config.into();
         let s = &settings;
         Self {
             schedule: RequestSchedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
@@ -148,23 +145,9 @@ impl ReliableMulticast {
                 Purging::ByStability { .. } => None,
                 Purging::ByAcknowledgement(capacity) => Some(Acks::new(capacity)),
             },
-            send_state: SendState::default(),
-            syncs: SentSyncMessages::default(),
-            partly_sent: PartlySentMessages::default(),
-            senders: BTreeMap::new(),
             phase: Phase::Joining(EarlyMulticasts::default()),
-            non_members: NonMembers::default(),
-            stable_received: BTreeMap::new(),
-            merged_at: BTreeMap::new(),
-            resent: RecentRetransmissions::default(),
-            budget: RetransmitBudget::default(),
-            repair: Repair::default(),
-            leave_ack: None,
-            receipts: Receipts::default(),
-            arena: PayloadArena::default(),
-            requests: retransmit::Counters::default(),
-            counters: Counters::default(),
             settings,
+            ..Self::default()
         }
     }
 
@@ -172,12 +155,10 @@ impl ReliableMulticast {
     /// at 1. If they continued, peers would wait for earlier messages that no longer exist.
     fn reset(&mut self, cx: &mut Cx<'_>) {
         self.schedule.reset(cx);
-        cx.disarm(ANNOUNCE);
-        cx.disarm(REPORT);
-        cx.disarm(REPAIR);
-        cx.disarm(REPEAT);
-        cx.disarm(RECEIPTS);
-        *self = Self::with(self.settings);
+        for key in [ANNOUNCE, REPORT, REPAIR, REPEAT, RECEIPTS] {
+            cx.disarm(key);
+        }
+        *self = Self::new(self.settings);
     }
 
     /// Assigns the next sequence number to a multicast. If it is a last fragment, first repeats the
@@ -221,20 +202,24 @@ impl ReliableMulticast {
     /// round.
     fn request_missing(&mut self, cx: &mut Cx<'_>, early: bool) {
         let others_retain = self.acks.is_none();
-        let mut requests = Vec::new();
         for (member, sender) in &mut self.senders {
             let lists = self.schedule.due(&mut sender.window.gaps, early, cx.now);
             if lists.is_empty() {
                 continue;
             }
             let target = sender.request_target(*member, early, others_retain, cx);
-            let delivered = sender.window.delivered();
-            requests.extend(lists.into_iter().map(|l| (target, *member, delivered, l)));
-        }
-        for (from, of, delivered, list) in requests {
-            let window = (WindowKind::Multicast, delivered);
-            let header = Header::NakAck(NakAckHeader::XmitReq(Some(of.into())));
-            self.requests.request(from, of, (self.settings.id, header), list, window, cx);
+            let window = (WindowKind::Multicast, sender.window.delivered());
+            for list in lists {
+                let header = Header::NakAck(NakAckHeader::XmitReq(Some((*member).into())));
+                self.requests.request(
+                    target,
+                    *member,
+                    (self.settings.id, header),
+                    list,
+                    window,
+                    cx,
+                );
+            }
         }
         for sender in self.senders.values() {
             self.schedule.watch(&sender.window.gaps, cx);
@@ -270,8 +255,6 @@ impl Sender {
 impl Protocol for ReliableMulticast {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.settings.name,
-            id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Multicast,
                 up_with: Some(ProtId::NAKACK2),
@@ -283,6 +266,7 @@ impl Protocol for ReliableMulticast {
             provides: &[Facility::ReliableMulticast],
             needs_below: &[Facility::Transport],
             needs_above: &[Facility::Membership],
+            ..Spec::jgroups(self.settings.id)
         }
     }
 
@@ -386,24 +370,20 @@ impl Protocol for ReliableMulticast {
                     all.any(|(m, s)| group.is_member(*m) && s.window.has_out_of_order_delivery());
                 reply.send(ahead)
             }
-            Query::MergeBoundary(of, reply) => {
-                self.merged_at.get(of).copied().and_then(|value| reply.send(value))
-            }
+            Query::MergeBoundary(of, reply) => reply.send(self.merged_at.get(of).copied()?),
             Query::FormerMembers(reply) => reply.send(self.non_members.former().collect()),
             Query::FragmentRepeatedAt(reply) => reply.send(self.partly_sent.repeated_at()?),
             Query::HasBoundedWindow(reply) => reply.send(self.acks.is_some()),
             Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
-            Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
+            Query::Unsent(reply) => reply.send(self.unsent(group)?),
             Query::Queued(filter, reply) if filter.dest.is_none() => {
                 let backlogged = self.acks.iter().flat_map(Acks::queued);
                 filter.answer(reply, self.repair.held_back().iter().chain(backlogged))
             }
-            Query::Unconfirmed(reply) => self.unconfirmed().and_then(|value| reply.send(value)),
-            Query::SendWindowCapacity(reply) => {
-                self.send_window_capacity(group).and_then(|value| reply.send(value))
-            }
+            Query::Unconfirmed(reply) => reply.send(self.unconfirmed()?),
+            Query::SendWindowCapacity(reply) => reply.send(self.send_window_capacity(group)?),
             Query::SendCapacity { dest: None, bytes, reply, .. } => {
-                self.send_capacity(*bytes as u64, group.local).and_then(|value| reply.send(value))
+                reply.send(self.send_capacity(*bytes as u64, group.local)?)
             }
             Query::Windows(reply) => {
                 let gauge = |m: &Uuid, w: &Window| w.gauge(*m, WindowKind::Multicast);
@@ -452,7 +432,25 @@ impl Protocol for ReliableMulticast {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        self.send_state.check_invariants(check);
+        self.schedule.check_invariants(check);
+        self.receipts.check_invariants(check);
+        self.repair.check_invariants(check);
+        if let Some(acks) = &self.acks {
+            acks.check_invariants(check);
+        }
+        for sender in self.senders.values() {
+            sender.window.check_invariants(check);
+            sender.ack_tracker.check_invariants(check);
+            check.timer(!sender.window.gaps.is_empty(), TICK, "missing multicasts");
+        }
+        if check.is_at_rest() {
+            check.only_members(self.senders.keys(), "the senders");
+            check.only_members(self.stable_received.keys(), "the stability results");
+            check.only_members(self.merged_at.keys(), "the merge positions");
+            self.partly_sent.check_invariants(check);
+            check.total(self.senders.len() + 1, check.group().members().len(), "windows");
+        }
     }
 }
 

@@ -231,9 +231,7 @@ impl Receipts {
 
 fn schedule_request(cx: &mut Cx<'_>) {
     let at = cx.now + REQUEST_DELAY;
-    if cx.armed(RECEIPTS).is_none_or(|armed| armed > at) {
-        cx.arm(RECEIPTS, at);
-    }
+    cx.arm_by(RECEIPTS, at);
 }
 
 impl ReliableMulticast {

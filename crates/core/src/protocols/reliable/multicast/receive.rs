@@ -9,8 +9,8 @@ use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, SyncLevel, Trace,
-    Uuid,
+    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Mutant, SyncLevel,
+    Trace, Uuid,
 };
 
 /// Returns the NAKACK header of protocol `id`, if `m` has one.
@@ -36,10 +36,8 @@ impl ReliableMulticast {
         let mut awaited = false;
         // During a synchronous view change, received multicasts are buffered instead of delivered,
         // because the members have not yet agreed on which of them to deliver before the new view.
-        let multicasts_held = self.repair.are_multicasts_held();
-        #[cfg(feature = "mutants")]
         let multicasts_held =
-            multicasts_held && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
+            self.repair.are_multicasts_held() && !cx.mutant(Mutant::NotHeldBackForView);
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::Msg(n)) => {

@@ -10,7 +10,7 @@ use super::super::retransmit;
 use super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
 use super::ReliableMulticast;
 use crate::types::capabilities;
-use crate::wire::header::{GmsHeader, GmsKind, NakAckHeader};
+use crate::wire::header::{GmsKind, NakAckHeader};
 use crate::wire::{Header, Hints, ProtId};
 use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
 use alloc::collections::BTreeMap;
@@ -151,13 +151,9 @@ impl ReliableMulticast {
         for seqno in requested.iter().take(MAX_RESENT).take_while(|seqno| *seqno <= last) {
             // It was a recipient of an acknowledged message, so a placeholder would hide a loss.
             if !self.acks.iter().any(|acks| acks.is_confirmed(member, seqno)) {
-                cx.send_down(xmit_response(
-                    placeholder(),
-                    cx.local(),
-                    seqno,
-                    member,
-                    self.settings.id,
-                ));
+                let copy =
+                    xmit_response(placeholder(), cx.local(), seqno, member, self.settings.id);
+                cx.send_down(copy);
             }
         }
     }
@@ -165,10 +161,7 @@ impl ReliableMulticast {
 
 /// Returns a message that a JGroups member consumes without effect: an unsolicited VIEW_ACK.
 fn placeholder() -> wire::Message {
-    let header = Header::Gms(
-        GmsHeader { kind: GmsKind::ViewAck, member: None, merge_id: None, merge_rejected: false }
-            .into(),
-    );
+    let header = Header::Gms(crate::types::message::gms_header(GmsKind::ViewAck).into());
     let flags = wire::Flags::OOB | wire::Flags::NO_FC;
     wire::Message::multicast(wire::Body::Empty).with_flags(flags).with_header(ProtId::GMS, header)
 }

@@ -6,7 +6,7 @@
 //! [message runs]: crate::MessageRun
 
 use super::{Phase, ReliableMulticast};
-use crate::{Cx, MessageRun, RunFlow, Trace};
+use crate::{Cx, MessageRun, Mutant, RunFlow, Trace};
 
 impl ReliableMulticast {
     /// Assigns sequence numbers to an outgoing run and retains its messages.
@@ -40,8 +40,7 @@ impl ReliableMulticast {
             self.count_run(run, cx);
             return RunFlow::Pass;
         }
-        #[cfg(feature = "mutants")]
-        if cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView) {
+        if cx.mutant(Mutant::NotHeldBackForView) {
             return RunFlow::Split;
         }
         match self.senders.get_mut(&run.src) {

@@ -2,9 +2,8 @@
 //! members that have not acknowledged them.
 
 use super::ReliableMulticast;
-use crate::wire::header::NakAckHeader;
-use crate::wire::{Header, Hints};
-use crate::{AckEvent, Cx, Dir, Message, Uuid};
+use super::responder::xmit_response;
+use crate::{AckEvent, Cx, Dir, Uuid};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -24,12 +23,7 @@ impl ReliableMulticast {
                 if !self.budget.admits(kept.length(), cx.now) {
                     return;
                 }
-                let mut copy = Message::from(kept);
-                copy.src = Some(local.into());
-                copy.dest = Some((*member).into());
-                copy.hints = Hints::DONT_LOOPBACK;
-                let header = Header::NakAck(NakAckHeader::XmitRsp(*seqno));
-                copy.headers.put(self.settings.id, header);
+                let copy = xmit_response(kept, local, *seqno, *member, self.settings.id);
                 self.counters.xmit_rsps_sent += 1;
                 self.requests.resend(Some(*member), local, *seqno, copy, cx);
             }

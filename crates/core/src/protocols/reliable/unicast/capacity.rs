@@ -227,10 +227,7 @@ impl ReliableUnicast {
         let gone =
             |dest: Option<Uuid>| dest.filter(|d| !v.contains(*d)).map(SendRefusal::NotMember);
         backpressure.backlog.refuse(gone, cx);
-        let non_members: Vec<Uuid> =
-            self.receives.keys().copied().filter(|m| !v.contains(*m)).collect();
-        for m in non_members {
-            let Some(conn) = self.receives.get_mut(&m) else { continue };
+        for (_, conn) in self.receives.iter_mut().filter(|(m, _)| !v.contains(**m)) {
             if conn.ack_tracker.unconsumed() > 0 {
                 conn.ack_tracker.renew(backpressure.next_epoch());
                 self.schedule.tick_later(cx);

@@ -71,9 +71,8 @@ crate::attributes! {
 
 /// The settings of [`ReliableUnicast`](super::ReliableUnicast), converted from a [`Unicast3Config`]
 /// or a [`Unicast4Config`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct UnicastSettings {
-    pub(super) name: &'static str,
     pub(super) id: ProtId,
     /// The capacity of a send window (UNICAST4 only).
     pub(super) capacity: Option<Capacity>,
@@ -90,7 +89,6 @@ pub struct UnicastSettings {
 impl From<Unicast3Config> for UnicastSettings {
     fn from(c: Unicast3Config) -> Self {
         Self {
-            name: "UNICAST3",
             id: ProtId::UNICAST3,
             capacity: None,
             ack_threshold: c.ack_threshold,
@@ -109,7 +107,6 @@ impl From<Unicast4Config> for UnicastSettings {
     fn from(c: Unicast4Config) -> Self {
         let capacity = Capacity::new(c.capacity, c.capacity_bytes.0, c.ack_threshold, true);
         Self {
-            name: "UNICAST4",
             id: ProtId::UNICAST4,
             capacity: Some(capacity),
             ack_threshold: capacity.threshold,

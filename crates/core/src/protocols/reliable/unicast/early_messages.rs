@@ -39,16 +39,11 @@ struct Waiting {
 
 /// The outcome of [`EarlyMessages::offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BufferOutcome {
-    /// The message is buffered, or already was. The caller must request the first message.
-    RequestFirst,
-    /// The message is buffered, and the first message was requested recently.
-    Wait,
-    /// The buffer is full.
-    Full,
-    /// The buffer is full. The caller must request the first message again, because only its
-    /// arrival frees the buffer.
-    FullAndRequestFirst,
+pub(super) struct BufferOutcome {
+    /// Whether the message was dropped because the buffer is full.
+    pub(super) is_dropped: bool,
+    /// Whether the first message of the connection should be requested now.
+    pub(super) requests_first: bool,
 }
 
 impl EarlyMessages {
@@ -65,7 +60,7 @@ impl EarlyMessages {
         pause: Duration,
     ) -> BufferOutcome {
         if !self.peers.contains_key(&peer) && self.peers.len() >= MAX_PEERS {
-            return BufferOutcome::Full;
+            return BufferOutcome { is_dropped: true, requests_first: false };
         }
         let new =
             || Waiting { conn_id, messages: Vec::new(), bytes: 0, requested_at: None, since: now };
@@ -87,12 +82,7 @@ impl EarlyMessages {
         if request_due {
             w.requested_at = Some(now);
         }
-        match (full, request_due) {
-            (false, true) => BufferOutcome::RequestFirst,
-            (false, false) => BufferOutcome::Wait,
-            (true, true) => BufferOutcome::FullAndRequestFirst,
-            (true, false) => BufferOutcome::Full,
-        }
+        BufferOutcome { is_dropped: full, requests_first: request_due }
     }
 
     /// Removes the messages of `peer` when connection `conn_id` opens. Returns them if they belong
@@ -141,12 +131,24 @@ mod tests {
             let mut m = Message::from(crate::wire::Message::default());
             early_messages.offer(Uuid::new(1, 1), 1, n, &mut m, now, pause)
         };
-        assert_eq!(offer(2, Time::ZERO), BufferOutcome::RequestFirst);
+        assert_eq!(offer(2, Time::ZERO), BufferOutcome { is_dropped: false, requests_first: true });
         for n in 3..=257 {
-            assert_eq!(offer(n, Time::ZERO), BufferOutcome::Wait);
+            assert_eq!(
+                offer(n, Time::ZERO),
+                BufferOutcome { is_dropped: false, requests_first: false }
+            );
         }
-        assert_eq!(offer(258, Time::ZERO), BufferOutcome::Full);
-        assert_eq!(offer(258, Time::ZERO + pause), BufferOutcome::FullAndRequestFirst);
-        assert_eq!(offer(259, Time::ZERO + pause), BufferOutcome::Full);
+        assert_eq!(
+            offer(258, Time::ZERO),
+            BufferOutcome { is_dropped: true, requests_first: false }
+        );
+        assert_eq!(
+            offer(258, Time::ZERO + pause),
+            BufferOutcome { is_dropped: true, requests_first: true }
+        );
+        assert_eq!(
+            offer(259, Time::ZERO + pause),
+            BufferOutcome { is_dropped: true, requests_first: false }
+        );
     }
 }

@@ -15,7 +15,6 @@
 mod capacity;
 mod config;
 mod early_messages;
-mod invariants;
 mod receive;
 mod send;
 
@@ -47,7 +46,7 @@ const REAP: TimerKey = TimerKey(3);
 const PROBE: TimerKey = TimerKey(5);
 
 /// The reliable unicast layer (JGroups `UNICAST3` or `UNICAST4`).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReliableUnicast {
     settings: UnicastSettings,
     /// The window limits and backlog (UNICAST4 only).
@@ -78,9 +77,10 @@ pub struct ReliableUnicast {
 }
 
 /// The state of a connection, which follows its peer's membership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ConnectionState {
     /// The peer is not known to have left.
+    #[default]
     Open,
     /// The peer has left the view. Traffic reopens the connection.
     Closing {
@@ -95,10 +95,16 @@ impl ConnectionState {
 
     /// Returns whether the peer has left and the grace period has expired.
     fn is_grace_expired(self, now: Time) -> bool {
-        match self {
-            ConnectionState::Open => false,
-            ConnectionState::Closing { since } => now.since(since) >= Self::GRACE,
-        }
+        matches!(self, Self::Closing { since } if now.since(since) >= Self::GRACE)
+    }
+}
+
+impl UnicastSettings {
+    /// Returns whether a connection in this state, last used at `used_at`, has expired.
+    fn is_expired(&self, state: ConnectionState, used_at: Time, idle: Duration, now: Time) -> bool {
+        let has_left = matches!(state, ConnectionState::Closing { since }
+            if now.since(since) >= self.conn_close_timeout);
+        has_left || (!idle.is_zero() && now.since(used_at) >= idle)
     }
 }
 
@@ -118,26 +124,13 @@ impl ReliableUnicast {
     /// Creates the layer from a [`Unicast3Config`] or a [`Unicast4Config`].
     #[must_use]
     pub fn new(config: impl Into<UnicastSettings>) -> Self {
-        Self::with(config.into())
-    }
-
-    fn with(settings: UnicastSettings) -> Self {
+        let settings = config.into();
         let s = &settings;
         Self {
             schedule: RequestSchedule::new(s.xmit_interval, s.gap_delay, s.max_xmit_req_size),
             backpressure: s.capacity.map(Backpressure::new),
-            sends: BTreeMap::new(),
-            receives: BTreeMap::new(),
-            early_messages: EarlyMessages::default(),
-            view: None,
-            next_conn_id: 0,
-            last_timestamp: 0,
-            budget: RetransmitBudget::default(),
-            arena: PayloadArena::default(),
-            reaping: false,
-            requests: retransmit::Counters::default(),
-            counters: Counters::default(),
             settings,
+            ..Self::default()
         }
     }
 
@@ -147,7 +140,7 @@ impl ReliableUnicast {
         cx.disarm(PROBE);
         let (next_conn_id, last_timestamp) = (self.next_conn_id, self.last_timestamp);
         cx.disarm(REPORT);
-        *self = Self { next_conn_id, last_timestamp, ..Self::with(self.settings) };
+        *self = Self { next_conn_id, last_timestamp, ..Self::new(self.settings) };
     }
 
     /// Returns the next timestamp for an ACK or SEND_FIRST_SEQNO. Skips 0, which means none.
@@ -189,17 +182,6 @@ impl ReliableUnicast {
         }
     }
 
-    /// Returns whether a connection in this state, last used at `used_at`, has expired.
-    fn is_expired(&self, state: ConnectionState, used_at: Time, idle: Duration, now: Time) -> bool {
-        let left = match state {
-            ConnectionState::Closing { since } => {
-                now.since(since) >= self.settings.conn_close_timeout
-            }
-            ConnectionState::Open => false,
-        };
-        left || (!idle.is_zero() && now.since(used_at) >= idle)
-    }
-
     /// Updates the connection states for a new view.
     fn install(&mut self, v: &Arc<View>, now: Time) {
         self.limit_idle_sends(v, now);
@@ -209,13 +191,11 @@ impl ReliableUnicast {
         // retransmitted if a merge brings it back. Later messages to it open a new connection. This
         // may drop the response to its LEAVE_REQ, which is safe because a leaving member repeats
         // that request.
-        let mut abandoned_messages = 0;
         self.sends.retain(|m, conn| {
             let over = left(m) && conn.is_busy();
-            abandoned_messages += if over { conn.window.messages() } else { 0 };
+            self.counters.abandoned_messages += if over { conn.window.messages() } else { 0 };
             !over
         });
-        self.counters.abandoned_messages += abandoned_messages;
         let states = self.sends.iter_mut().map(|(m, c)| (m, &mut c.state));
         let states = states.chain(self.receives.iter_mut().map(|(m, c)| (m, &mut c.state)));
         for (m, state) in states {
@@ -229,14 +209,9 @@ impl ReliableUnicast {
     }
 
     fn control(&self, to: Uuid, flags: Flags, header: UnicastHeader) -> wire::Message {
-        control(self.settings.id, to, flags, header)
+        let m = wire::Message::unicast(to, Body::Empty).with_flags(flags);
+        m.with_header(self.settings.id, Header::Unicast(header))
     }
-}
-
-/// Builds an empty unicast with `header`.
-fn control(id: ProtId, to: Uuid, flags: Flags, header: UnicastHeader) -> wire::Message {
-    let m = wire::Message::unicast(to, Body::Empty).with_flags(flags);
-    m.with_header(id, Header::Unicast(header))
 }
 
 /// Returns the unicast header of protocol `id`, if `m` has one.
@@ -250,7 +225,6 @@ fn header(m: &Message, id: ProtId) -> Option<UnicastHeader> {
 impl Protocol for ReliableUnicast {
     fn spec(&self) -> Spec {
         Spec {
-            id: Some(self.settings.id),
             interests: Interests {
                 down: Traffic::Unicast,
                 // Messages that this member sends to itself have no header, but must be counted
@@ -264,7 +238,7 @@ impl Protocol for ReliableUnicast {
             },
             provides: &[Facility::ReliableUnicast],
             needs_below: &[Facility::Transport],
-            ..Spec::new(self.settings.name)
+            ..Spec::jgroups(self.settings.id)
         }
     }
 
@@ -353,7 +327,7 @@ impl Protocol for ReliableUnicast {
     fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         match query {
             Query::SendCapacity { dest: Some(peer), bytes, reply, .. } => {
-                self.send_capacity(*peer, *bytes as u64, group).and_then(|value| reply.send(value))
+                reply.send(self.send_capacity(*peer, *bytes as u64, group)?)
             }
             Query::DeliveredUpTo { of, multicast: false, reply } => {
                 self.receives.get(of).and_then(|c| reply.send(c.window.delivered()))
@@ -361,13 +335,11 @@ impl Protocol for ReliableUnicast {
             Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }, reply) => {
                 reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }
-            Query::Unsent(reply) => self.unsent().and_then(|value| reply.send(value)),
+            Query::Unsent(reply) => reply.send(self.unsent()?),
             Query::Queued(filter, reply) => {
                 filter.answer(reply, self.backpressure.as_ref()?.queued(filter.dest?))
             }
-            Query::Unconfirmed(reply) => {
-                self.unconfirmed(group).and_then(|value| reply.send(value))
-            }
+            Query::Unconfirmed(reply) => reply.send(self.unconfirmed(group)?),
             Query::Windows(reply) => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));
@@ -405,7 +377,33 @@ impl Protocol for ReliableUnicast {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        invariants::check(self, check);
+        check.view(self.view.as_deref());
+        self.schedule.check_invariants(check);
+        self.early_messages.check_invariants(check);
+        check.timer(self.reaping, REAP, "closing connections");
+        if let Some(backpressure) = &self.backpressure {
+            backpressure.backlog.check_invariants(check);
+        }
+        for connection in self.sends.values() {
+            connection.window.check_invariants(check);
+            connection.partly_sent.check_invariants(check);
+            check.timer(
+                connection.window.messages() > 0
+                    && matches!(connection.state, ConnectionState::Open),
+                TICK,
+                "unacknowledged unicasts",
+            );
+        }
+        for connection in self.receives.values() {
+            connection.window.check_invariants(check);
+            connection.ack_tracker.check_invariants(check);
+        }
+        if check.is_at_rest() {
+            let group = check.group();
+            let has_non_member =
+                self.sends.keys().chain(self.receives.keys()).any(|peer| !group.is_member(*peer));
+            check.timer(has_non_member, REAP, "connections of non-members");
+        }
     }
 }
 

@@ -5,7 +5,6 @@ use super::super::ack_tracker::AckTracker;
 use super::super::syncs::{SyncArrivalTracker, SyncHeaders};
 use super::super::window::{Acceptance, Limits, Window};
 use super::super::{retransmit, syncs};
-use super::early_messages::BufferOutcome;
 use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
@@ -19,7 +18,7 @@ use crate::{
 use alloc::vec::Vec;
 
 /// The receive state for one peer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReceiveConnection {
     pub(super) window: Window,
     pub(super) state: ConnectionState,
@@ -270,13 +269,9 @@ impl ReliableUnicast {
             ack_tracker,
             ack_advanced_at: cx.now,
             window: Window::new(seqno.wrapping_sub(1), limits),
-            state: ConnectionState::Open,
             conn_id,
-            sync_arrivals: SyncArrivalTracker::default(),
-            awaited: false,
-            unacknowledged: 0,
-            unacknowledged_bytes: 0,
             used_at: cx.now,
+            ..ReceiveConnection::default()
         };
         self.receives.insert(peer, conn);
         let deliver = self.accept(peer, seqno, m, cx);
@@ -322,10 +317,10 @@ impl ReliableUnicast {
         let pause = self.settings.sync_min_interval;
         self.arena.detach(m);
         let offered = self.early_messages.offer(peer, conn_id, seqno, m, cx.now, pause);
-        if matches!(offered, BufferOutcome::Full | BufferOutcome::FullAndRequestFirst) {
+        if offered.is_dropped {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
         }
-        if matches!(offered, BufferOutcome::RequestFirst | BufferOutcome::FullAndRequestFirst) {
+        if offered.requests_first {
             self.request_first(peer, cx);
         }
         self.reap_later(cx);
@@ -471,15 +466,13 @@ impl ReliableUnicast {
             let silent = now.since(conn.used_at) >= timeout || conn.state.is_grace_expired(now);
             cx.is_member(*peer) || conn.window.gaps.is_empty() || !silent
         });
-        let mut requests = Vec::new();
         for (peer, conn) in &mut self.receives {
             let lists = self.schedule.due(&mut conn.window.gaps, is_early, cx.now);
             let window = (WindowKind::UnicastReceive, conn.window.delivered());
-            requests.extend(lists.into_iter().map(|l| (*peer, window, l)));
-        }
-        for (peer, window, list) in requests {
-            let header = Header::Unicast(UnicastHeader::XmitReq);
-            self.requests.request(peer, peer, (self.settings.id, header), list, window, cx);
+            for list in lists {
+                let header = (self.settings.id, Header::Unicast(UnicastHeader::XmitReq));
+                self.requests.request(*peer, *peer, header, list, window, cx);
+            }
         }
         for conn in self.receives.values() {
             self.schedule.watch(&conn.window.gaps, cx);
@@ -490,19 +483,13 @@ impl ReliableUnicast {
     /// closes first.
     pub(super) fn reap_receives(&mut self, now: Time) {
         let idle = self.settings.conn_expiry_timeout * 2;
-        let over: Vec<Uuid> = self
-            .receives
-            .iter()
-            // Keep connections with unconsumed messages. Those messages are delivered but not
-            // acknowledged, so the sender would retransmit them on a reopened connection, and they
-            // would be delivered twice.
-            .filter(|(_, c)| c.ack_tracker.unconsumed() == 0)
-            .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, now))
-            .map(|(m, _)| *m)
-            .collect();
-        for peer in over {
-            self.receives.remove(&peer);
-        }
+        // Keep connections with unconsumed messages. Those messages are delivered but not
+        // acknowledged, so the sender would retransmit them on a reopened connection, and they
+        // would be delivered twice.
+        self.receives.retain(|_, c| {
+            c.ack_tracker.unconsumed() > 0
+                || !self.settings.is_expired(c.state, c.used_at, idle, now)
+        });
     }
 }
 

@@ -31,7 +31,7 @@ const PROBES: [Duration; 3] =
 const MAX_IDLE_CONNECTIONS: usize = 128;
 
 /// The send state for one peer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SendConnection {
     pub(super) window: Window,
     pub(super) state: ConnectionState,
@@ -77,24 +77,16 @@ impl SendConnection {
     fn schedule_probes(&mut self, cx: &mut Cx<'_>) {
         self.probes = &PROBES;
         let first = cx.now + PROBES[0];
-        if cx.armed(PROBE).is_none_or(|at| at > first) {
-            cx.arm(PROBE, first);
-        }
+        cx.arm_by(PROBE, first);
     }
 
     fn new(conn_id: i16, now: Time) -> Self {
         Self {
             window: Window::for_sending(),
-            state: ConnectionState::Open,
             conn_id,
-            syncs: SentSyncMessages::default(),
-            partly_sent: PartlySentMessages::default(),
-            timestamp: 0,
             oldest_unacked_since: now,
             used_at: now,
-            acked_last_round: 0,
-            probes: &[],
-            awaited: None,
+            ..Self::default()
         }
     }
 
@@ -293,21 +285,17 @@ impl ReliableUnicast {
         }
         crate::protocols::reliable::retransmit::report_loss(peer, cx);
         let mut bytes = 0;
-        let mut retransmissions = Vec::new();
         for seqno in list.iter().take(MAX_RESENT) {
             if let Some(m) = conn.window.get(seqno) {
                 if !self.budget.admits(m.length(), cx.now) {
                     break;
                 }
                 bytes += m.length();
-                retransmissions.push((seqno, Message::from(m)));
+                self.requests.resend(Some(peer), cx.local(), seqno, m.into(), cx);
             }
             if bytes > MAX_RESENT_BYTES {
                 break;
             }
-        }
-        for (seqno, m) in retransmissions {
-            self.requests.resend(Some(peer), cx.local(), seqno, m, cx);
         }
     }
 
@@ -316,15 +304,14 @@ impl ReliableUnicast {
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
-        let (mut retransmissions, mut probes) = (Vec::new(), Vec::new());
-        let mut abandoned_messages = 0;
+        let mut probes = Vec::new();
         let mut waiting = false;
         self.sends.retain(|peer, conn| {
             if !conn.has_unacknowledged() {
                 return true;
             }
             if !cx.is_member(*peer) && cx.now.since(conn.oldest_unacked_since) >= give_up {
-                abandoned_messages += conn.window.messages();
+                self.counters.abandoned_messages += conn.window.messages();
                 return false;
             }
             waiting = true;
@@ -334,15 +321,11 @@ impl ReliableUnicast {
             }
             if capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
                 probes.push((*peer, conn.probe()));
-            } else {
-                retransmissions.extend(conn.window.get(last).map(|m| (*peer, last, m)));
+            } else if let Some(m) = conn.window.get(last) {
+                self.requests.resend(Some(*peer), cx.local(), last, m.into(), cx);
             }
             true
         });
-        self.counters.abandoned_messages += abandoned_messages;
-        for (peer, seqno, m) in retransmissions {
-            self.requests.resend(Some(peer), cx.local(), seqno, m.into(), cx);
-        }
         self.probe(probes, cx);
         if waiting {
             self.schedule.tick_later(cx);
@@ -398,9 +381,7 @@ impl ReliableUnicast {
     pub(super) fn limit_idle_sends(&mut self, view: &crate::View, now: Time) {
         if self.sends.len() > view.members.len() + MAX_IDLE_CONNECTIONS {
             self.sends.retain(|peer, conn| {
-                let is_in_use = conn.is_busy()
-                    || !conn.partly_sent.is_empty()
-                    || now.since(conn.used_at) < ConnectionState::GRACE;
+                let is_in_use = conn.is_busy() || now.since(conn.used_at) < ConnectionState::GRACE;
                 is_in_use || view.contains(*peer)
             });
         }
@@ -413,7 +394,7 @@ impl ReliableUnicast {
             .sends
             .iter()
             .filter(|(_, c)| !c.is_busy())
-            .filter(|(_, c)| self.is_expired(c.state, c.used_at, idle, cx.now))
+            .filter(|(_, c)| self.settings.is_expired(c.state, c.used_at, idle, cx.now))
             .map(|(m, c)| (*m, c.conn_id))
             .collect();
         for (peer, conn_id) in over {

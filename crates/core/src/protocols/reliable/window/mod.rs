@@ -28,7 +28,7 @@ pub(crate) const MAX_AHEAD: i64 = 1 << 20;
 pub(crate) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The memory limits of a window.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
     /// Maximum bytes of messages that await delivery.
     pub(crate) max_buffered_bytes: u64,
@@ -57,7 +57,7 @@ pub(crate) enum Acceptance {
 }
 
 /// A send or receive window.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Window {
     low: i64,
     delivered: i64,
@@ -88,13 +88,7 @@ impl Window {
             received: delivered,
             limits,
             slots: Slots::new(delivered.wrapping_add(1)),
-            shared_fields: SharedFields::default(),
-            gaps: Gaps::default(),
-            messages: 0,
-            bytes: 0,
-            held: 0,
-            evicted: 0,
-            answered: false,
+            ..Self::default()
         }
     }
 
@@ -455,9 +449,7 @@ impl Window {
             let copy = arena.copy(seqno, m, &mut self.shared_fields);
             self.count(&copy);
             self.slots.put(seqno, Slot::Delivered(copy), self.low);
-        } else if !next {
-            self.slots.put(seqno, Slot::DeliveredAndDropped, self.low);
-        } else if self.slots.is_empty() {
+        } else if next && self.slots.is_empty() {
             self.delivered = seqno;
             self.low = seqno;
             return;

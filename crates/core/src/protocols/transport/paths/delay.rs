@@ -25,7 +25,7 @@ const STARVED_WITHIN: Duration = Duration::from_secs(1);
 const RAISED_FOR: Duration = Duration::from_secs(20);
 
 /// The delay-based limit of one peer's window.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DelayLimit {
     /// The limit in bytes.
     limit: u64,
@@ -38,29 +38,19 @@ pub(super) struct DelayLimit {
     reached_minimum: Option<Time>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 enum State {
+    #[default]
     BelowTarget,
     /// The delay is above the target. Packets sent from `reduce_from` on cause the next reduction.
-    AboveTarget {
-        reduce_from: Time,
-    },
+    AboveTarget { reduce_from: Time },
     /// The delay has been at least `lowest` although the window has been minimal since `since`.
-    AtMinimum {
-        since: Time,
-        lowest: Duration,
-    },
+    AtMinimum { since: Time, lowest: Duration },
 }
 
 impl DelayLimit {
     pub(super) fn new(segment: u64) -> Self {
-        Self {
-            limit: u64::MAX,
-            segment,
-            state: State::BelowTarget,
-            raised: None,
-            reached_minimum: None,
-        }
+        Self { limit: u64::MAX, segment, ..Self::default() }
     }
 
     pub(super) fn limit(&self) -> u64 {

@@ -68,7 +68,7 @@ impl TrafficKind {
 }
 
 /// The paths to all peers. A destination (`dest`) of `None` is the group.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Paths {
     /// The largest datagram that the local interface sends unfragmented, in bytes; `None` if it
     /// carries any datagram.
@@ -108,16 +108,8 @@ impl Paths {
             base_size,
             segment: link_size.map_or(max_size, |size| size.min(max_size)).max(base_size) as u64,
             ip_multicast,
-            receivers: Vec::new(),
-            paths: BTreeMap::new(),
-            multicast_queue: SendQueue::default(),
-            backlogged: BTreeSet::new(),
             datagram_size: link_size.map_or(usize::MAX, |size| size.min(base_size)),
-            unicast_receivers: Vec::new(),
-            multicast_retest: None,
-            segmented: 0,
-            receiver: Receiver::default(),
-            congestion_events: 0,
+            ..Self::default()
         }
     }
 
@@ -279,7 +271,7 @@ impl Paths {
             Some(limits) => limits,
             None => {
                 if dest.is_some_and(|peer| !cx.is_member(peer)) {
-                    arm_no_later_than(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY, cx);
+                    cx.arm_by(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
                 }
                 self.compute_limits(dest)
             }
@@ -293,7 +285,7 @@ impl Paths {
             return None;
         }
         if let Some(at) = queue.paced_until(cx.now) {
-            arm_no_later_than(PACING_TIMER, at, cx);
+            cx.arm_by(PACING_TIMER, at);
             return None;
         }
         Some(limits)
@@ -396,11 +388,5 @@ impl Paths {
                 "multicast receivers",
             );
         }
-    }
-}
-
-fn arm_no_later_than(timer: TimerKey, at: Time, cx: &mut Cx<'_>) {
-    if cx.armed(timer).is_none_or(|armed| at < armed) {
-        cx.arm(timer, at);
     }
 }

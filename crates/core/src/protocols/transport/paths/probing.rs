@@ -6,7 +6,7 @@
 use super::mtu::{MtuDiscovery, SizeProbe};
 use super::path::MulticastRoute;
 use super::probe::{Probe, Report, Segment};
-use super::{PROBE_TIMER, Paths, TrafficKind, arm_no_later_than};
+use super::{PROBE_TIMER, Paths, TrafficKind};
 use crate::protocols::transport::packet::Packet;
 use crate::stack::app::NetworkNotice;
 use crate::stack::net::Route;
@@ -216,7 +216,7 @@ impl Paths {
 
     fn arm_for(&self, member: Uuid, cx: &mut Cx<'_>) {
         if let Some(at) = self.paths.get(&member).and_then(super::Path::deadline) {
-            arm_no_later_than(PROBE_TIMER, at, cx);
+            cx.arm_by(PROBE_TIMER, at);
         }
     }
 
@@ -270,7 +270,7 @@ impl Paths {
             cx.notify_app(AppEvent::Network(NetworkNotice::PathMtuReduced { member, dropped }));
         }
         let Some(SizeProbe { size, seq }) = next else { return };
-        let Some(at) = cx.group().addresses.physical(member) else { return };
+        let Some(at) = cx.address_of(member) else { return };
         let padded = |length| {
             let body = Body::bytes(alloc::vec![0; length]);
             let request = Probe::Echo(seq).request(Some(member), body, cx);

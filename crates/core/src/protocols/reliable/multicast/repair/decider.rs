@@ -10,7 +10,7 @@ use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
 use crate::wire::Header;
 use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
-use crate::{Cx, Dir, FlushEvent, Uuid};
+use crate::{Cx, Dir, FlushEvent, Mutant, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -19,15 +19,13 @@ impl ReliableMulticast {
     pub(super) fn collect(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let own = self.repair.own_report();
-        let unreported = self.repair.unreported(local);
+        let mut unreported = self.repair.unreported(local);
         let Some(active) = &mut self.repair.active else { return };
         let reports = &self.repair.reports;
         let for_view = || reports.iter().filter(|(_, (id, _))| *id == active.view.id);
-        #[cfg(feature = "mutants")]
-        let unreported = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
-            true => Vec::new(),
-            false => unreported,
-        };
+        if cx.mutant(Mutant::ReportsNotAwaited) {
+            unreported.clear();
+        }
         if !unreported.is_empty() && active.collects_until(local).is_none_or(|until| cx.now < until)
         {
             if cx.now.since(active.view_sent_at) >= VIEW_RESEND_DELAY {

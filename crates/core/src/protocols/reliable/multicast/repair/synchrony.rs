@@ -25,11 +25,11 @@ use crate::types::message::is_membership_message;
 use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
 use crate::wire::envelope::repair::{Commit, DeliverySet, Report, SenderState};
-use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
+use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
 /// The state of a synchronous view change.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SynchronousChange {
     /// How long to wait for an unresponsive member.
     pub(super) timeout: Duration,
@@ -48,13 +48,7 @@ impl SynchronousChange {
     pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
         let positions = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
         let survivor_ranks = positions.map(|(i, _)| i as i64).collect();
-        Self {
-            timeout,
-            until: now + timeout * 3,
-            collects_until: None,
-            survivor_ranks,
-            decided: None,
-        }
+        Self { timeout, until: now + timeout * 3, survivor_ranks, ..Self::default() }
     }
 }
 
@@ -91,9 +85,7 @@ impl super::Repair {
         let MulticastGate::Closed(waiting) = &mut self.gate else { return false };
         let passes = is_membership_message(msg);
         if !passes {
-            if let Some(token) = msg.token.take() {
-                cx.resolve(token, Ok(()));
-            }
+            cx.resolve_if_awaited(msg.token.take(), Ok(()));
             waiting.push(core::mem::take(msg));
         }
         !passes
@@ -174,14 +166,11 @@ impl ReliableMulticast {
         let reports = &self.repair.reports;
         let Some(active) = &mut self.repair.active else { return };
         let Some(synchrony) = &mut active.synchrony else { return };
-        #[cfg(feature = "mutants")]
         let guessed = |m: &Uuid| {
             let window = self.senders.get(m).map(|s| &s.window);
-            let wrong = cx.mutant(crate::stack::mutants::Mutant::SurvivorsNotAsked);
+            let wrong = cx.mutant(Mutant::SurvivorsNotAsked);
             window.filter(|_| wrong).map(super::super::Window::delivered)
         };
-        #[cfg(not(feature = "mutants"))]
-        let guessed = |_: &Uuid| None;
         let delivery_set = |m: &Uuid| {
             let reported = || reports.get(m)?.1.own.as_ref().map(|o| o.sent);
             let upto = if *m == local { Some(own) } else { reported() };

@@ -107,3 +107,10 @@ fn conn_of_next(s: &mut TestStack, to: u64) -> i16 {
         _ => panic!("the sent unicast has no data header"),
     }
 }
+
+/// Builds an empty unicast with `header`.
+fn control(id: ProtId, to: Uuid, flags: Flags, header: UnicastHeader) -> wire::Message {
+    wire::Message::unicast(to, Body::Empty)
+        .with_flags(flags)
+        .with_header(id, Header::Unicast(header))
+}
