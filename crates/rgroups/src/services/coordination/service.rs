@@ -18,8 +18,9 @@ use crate::driver::command_queue::{Caller, Request};
 use crate::driver::runtime::Spawner;
 use crate::driver::shared::Shared;
 use crate::log::log;
+use crate::types::member_report::StoreReport;
 use crate::watch::Watch;
-use crate::{Address, Availability, ConnectError, MemberReport, NotReady, StoreReport};
+use crate::{Address, Availability, ConnectError, MemberReport, NotReady};
 
 /// How long a join waits for the member to become ready. It succeeds regardless.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);

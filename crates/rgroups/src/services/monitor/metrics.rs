@@ -4,7 +4,8 @@
 use super::Monitor;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
-use crate::{Availability, Directions, Inspection, MemberReport, PeerReport};
+use crate::types::member_report::{Directions, PeerReport};
+use crate::{Availability, Inspection, MemberReport};
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, Result, TextEncoder};
 use rgroups_core::DropReason;
