@@ -35,7 +35,7 @@
 //! - Every stack runs over simulated UDP with multicast discovery, without FD_SOCK2. A crash is
 //!   therefore detected by heartbeats, like the failure of a host.
 //! - Timers and packet delays are rounded up to whole milliseconds.
-//! - `connect_with`, `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
+//! - `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
 //!   sockets, and are not supported.
 
 #[cfg(feature = "store")]
