@@ -27,7 +27,7 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
         .await;
     }
     host_cluster::run(&a.shared, async |ch| {
-        let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
+        let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.timeout);
         execute(&a.counter, &Counter::Native(counter), operation, json).await
     })
     .await
@@ -36,13 +36,13 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
 #[cfg(feature = "jgroups-objects")]
 async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
     let (cluster, options) = (&a.shared.cluster, &a.shared.join);
-    let mut config = join::config(options.transport, &options.hosts, &options.stack)?;
+    let mut config = options.connection.config()?;
     if !config.protocols().contains(&"COUNTER") {
         config = config.on_top("COUNTER").map_err(|e| Failure::config_error(&e))?;
     }
     let joining = join::builder_with(options, config)?.administrative().join(cluster);
     let ch = join::within_timeout(cluster, options, joining).await?;
-    let counter = jgroups::Counter::new(&ch, &a.counter).initially(a.initial).timeout(a.within);
+    let counter = jgroups::Counter::new(&ch, &a.counter).initially(a.initial).timeout(a.timeout);
     Ok((ch, Counter::JGroups(counter)))
 }
 

@@ -14,7 +14,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the command.
 pub(crate) async fn run(a: &EvictArgs, json: bool) -> Result<u8, Failure> {
-    let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
+    let config = a.join.connection.config()?;
     let joining = async {
         // Unlike a joiner, an observer learns the name of a frozen member and never founds a group.
         let mut observer = observe::start(&a.cluster, config.clone())?;

@@ -44,7 +44,7 @@ pub(crate) async fn join(a: &HostClusterArgs) -> Result<Channel, Failure> {
 
 /// Waits for `--members` members, and fails if no replica is in reach.
 pub(crate) async fn ready(a: &HostClusterArgs, ch: &Channel) -> Result<(), Failure> {
-    members::wait_for(a.members, a.join.timeout, ch).await?;
+    members::wait_for(a.members, a.join.join_timeout, ch).await?;
     store::require_replica(ch).await
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn jgroups_ready(
     ch: &Channel,
     object: &str,
 ) -> Result<(), Failure> {
-    members::wait_for(a.members, a.join.timeout, ch).await?;
+    members::wait_for(a.members, a.join.join_timeout, ch).await?;
     if ch.view().members().len() == 1 {
         crate::output::note(&format!(
             "no other member holds this {object}; it vanishes when the last member exits"

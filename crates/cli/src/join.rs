@@ -141,7 +141,7 @@ pub(crate) async fn join_for_state(
     a: &JoinArgs,
     protocol: Option<StateProtocol>,
 ) -> Result<(Channel, Events), Failure> {
-    let mut config = config(a.transport, &a.hosts, &a.stack)?;
+    let mut config = a.connection.config()?;
     if let Some(protocol) = protocol {
         let name = match protocol {
             StateProtocol::State => "STATE",
@@ -163,7 +163,7 @@ async fn join_with(
 
 /// Returns a builder for the stack and the member name that the options select.
 pub(crate) fn builder(a: &JoinArgs) -> Result<ChannelBuilder, Failure> {
-    builder_with(a, config(a.transport, &a.hosts, &a.stack)?)
+    builder_with(a, a.connection.config()?)
 }
 
 /// Like [`builder`], with a given stack.
@@ -185,19 +185,17 @@ pub(crate) fn builder_with(a: &JoinArgs, config: Config) -> Result<ChannelBuilde
     })
 }
 
-/// Awaits a join for at most `--timeout`.
+/// Awaits a join for at most `--join-timeout`.
 pub(crate) async fn within_timeout<T>(
     cluster: &str,
     a: &JoinArgs,
     joining: impl Future<Output = Result<T, ConnectError>>,
 ) -> Result<T, Failure> {
-    let joined = tokio::time::timeout(a.timeout, joining).await;
+    let joined = tokio::time::timeout(a.join_timeout, joining).await;
     joined.map_err(|_| timed_out(cluster, a))?.map_err(|e| match e {
-        ConnectError::Join { .. } => with_version_hint(
-            connect_failure(cluster, &e),
-            cluster,
-            config(a.transport, &a.hosts, &a.stack),
-        ),
+        ConnectError::Join { .. } => {
+            with_version_hint(connect_failure(cluster, &e), cluster, a.connection.config())
+        }
         _ => connect_failure(cluster, &e),
     })
 }
@@ -213,9 +211,9 @@ pub(crate) fn with_version_hint(
     hint.into_iter().fold(failure, Failure::hint)
 }
 
-/// Returns the failure of a join that has exceeded `--timeout`.
+/// Returns the failure of a join that has exceeded `--join-timeout`.
 pub(crate) fn timed_out(cluster: &str, a: &JoinArgs) -> Failure {
-    Failure::join(format!("could not join {cluster:?} within {:?}", a.timeout))
+    Failure::join(format!("could not join {cluster:?} within {:?}", a.join_timeout))
         .coded("RG0301")
         .hint(format!("to diagnose, run: rgroups doctor --cluster {cluster:?}"))
 }

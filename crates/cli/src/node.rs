@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Runs the command.
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
-    let config = join::config(a.join.transport, &a.join.hosts, &a.join.stack)?;
+    let config = a.join.connection.config()?;
     let builder = join::builder_with(&a.join, config.clone())?.administrative();
     let monitor = Arc::<OnceLock<_>>::default();
     if let Some(address) = a.http.http {

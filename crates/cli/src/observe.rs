@@ -41,14 +41,12 @@ pub(crate) async fn run(
     query: impl AsyncFn(&mut Observer, Duration) -> Result<(Vec<Line>, u8), ObserveError>,
 ) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let mut observer = start(cluster, join::config(a.transport, &a.hosts, &a.stack)?)?;
+    let mut observer = start(cluster, a.connection.config()?)?;
     let poll = async {
         let (mut lines, code) = query(&mut observer, a.timeout).await.map_err(|e| match e {
-            ObserveError::NoMembers { .. } => join::with_version_hint(
-                failure(&e),
-                cluster,
-                join::config(a.transport, &a.hosts, &a.stack),
-            ),
+            ObserveError::NoMembers { .. } => {
+                join::with_version_hint(failure(&e), cluster, a.connection.config())
+            }
             _ => failure(&e),
         })?;
         lines.iter().for_each(|line| line.print(json));

@@ -50,7 +50,7 @@ async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
-    let mut reader = ch.fetch_state_stream(from, a.within).map_err(|e| failed(&e))?;
+    let mut reader = ch.fetch_state_stream(from, a.timeout).map_err(|e| failed(&e))?;
     let mut sink = Sink::to(&a.file);
     let write_failed = |e| Failure::run(format!("cannot write {}: {e}", a.file.display()));
     let mut progress = Progress::new(json);

@@ -29,7 +29,7 @@ pub(crate) struct RequestArgs {
     pub(crate) wait: WaitMode,
     /// Maximum time to wait for the responses.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
     /// Wait until the view has at least N members before calling.
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub(crate) members: usize,

@@ -1,6 +1,8 @@
 //! Command-line arguments. Doc comments in this module are the `--help` text.
 
 mod calls;
+mod connection;
+mod help;
 mod http;
 mod key;
 mod objects;
@@ -10,6 +12,7 @@ mod store;
 mod up;
 
 pub(crate) use calls::{RequestArgs, ServeArgs, WaitMode};
+pub(crate) use connection::{ConnectionArgs, JoinArgs};
 pub(crate) use http::HttpArgs;
 pub(crate) use key::KeyAction;
 pub(crate) use objects::{
@@ -22,14 +25,14 @@ pub use stack::{StackArgs, ip};
 pub(crate) use store::{NodeArgs, StoreAction, StoreArgs, StoreClusterArgs};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
-use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use rgroups::{Endpoint, Headers};
+use help::{CONNECTION, OUTPUT};
+use rgroups::Headers;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Reliable group communication: clusters, views, ordered multicast. Compatible with JGroups 5.5.
+/// Reliable group communication, compatible with JGroups 5.5.
 #[derive(Debug, Parser)]
 #[command(name = "rgroups", version, max_term_width = 100)]
 pub(crate) struct Cli {
@@ -41,30 +44,32 @@ pub(crate) struct Cli {
 
 /// Options common to all commands.
 #[derive(Debug, Args)]
+// In the help text, these follow the options of a subcommand.
+#[command(next_display_order = 100)]
 pub struct Global {
-    /// Print JSON: a single object, or one object per line for streaming output.
-    #[arg(long, global = true)]
-    pub json: bool,
-    /// When to use colour; NO_COLOR is also honoured.
-    #[arg(long, global = true, value_enum, default_value_t = Color::Auto)]
-    pub(crate) color: Color,
-    /// Filter for log output on standard error, e.g. `info` or `rgroups=debug`.
-    #[arg(long, global = true, env = "RGROUPS_LOG", value_name = "FILTER")]
-    pub(crate) log: Option<String>,
-    /// Format of the log on standard error.
-    #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
-    #[arg(env = "RGROUPS_LOG_FORMAT", value_name = "FORMAT")]
-    pub(crate) log_format: LogFormat,
     /// The protocol stack and its overrides.
     #[command(flatten)]
     pub stack: StackArgs,
+    /// Print JSON: a single object, or one object per line for streaming output.
+    #[arg(long, global = true, help_heading = OUTPUT)]
+    pub json: bool,
+    /// When to use colour; NO_COLOR is also honoured.
+    #[arg(long, global = true, help_heading = OUTPUT, value_enum, default_value_t = Color::Auto)]
+    pub(crate) color: Color,
+    /// Filter for log output on standard error, e.g. `info` or `rgroups=debug`.
+    #[arg(long, global = true, help_heading = OUTPUT, env = "RGROUPS_LOG", value_name = "FILTER")]
+    pub(crate) log: Option<String>,
+    /// Format of the log on standard error; json is one object per line, with a timestamp.
+    #[arg(long, global = true, help_heading = OUTPUT)]
+    #[arg(value_enum, default_value_t = LogFormat::Text)]
+    #[arg(env = "RGROUPS_LOG_FORMAT", value_name = "FORMAT")]
+    pub(crate) log_format: LogFormat,
 }
 
 /// The formats of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     Text,
-    /// One object per line, with a timestamp.
     Json,
 }
 
@@ -93,7 +98,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups up --nodes 3 --for 20s
     Up(UpArgs),
-    /// Control a cluster started with `up`: kill, partition, heal, status.
+    /// Control the cluster of `up`: kill, partition, heal, status.
     ///
     /// Example: rgroups up-ctl partition A,B / C
     UpCtl(UpCtlArgs),
@@ -101,20 +106,20 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups chat demo -n alice
     Chat(ChatArgs),
-    /// Send lines, a file or generated messages to a cluster, or publish JSON to a topic.
+    /// Send lines, a file or generated messages, or publish to a topic.
     ///
     /// Exits with 0 only if every addressed member has confirmed the data. Exit code 5: a member
     /// left, was excluded, failed or did not confirm in time; the output names it.
     ///
     /// Example: echo hello | rgroups send demo --members 2
     Send(SendArgs),
-    /// Print or store the messages sent in a cluster, or those of a topic.
+    /// Print or store the messages of a cluster or a topic.
     ///
     /// A message is confirmed to its sender only after it has been written.
     ///
     /// Example: rgroups recv demo --count 10
     Recv(RecvArgs),
-    /// Invoke an RPC on one or all other members and print one line per member.
+    /// Invoke an RPC on one or all members, and print each response.
     ///
     /// Exit code 5: some members did not return a value.
     ///
@@ -124,7 +129,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups serve demo uptime -- uptime --pretty
     Serve(ServeArgs),
-    /// Run a replica of the store, which holds the locks, counters, elections and maps of a cluster.
+    /// Run a replica of the store, which holds maps, counters and locks.
     ///
     /// Prints a ready line once it has joined and copied the state, then every view and every
     /// change of the store's status. SIGTERM or SIGINT makes it hand over and leave. With --http, it
@@ -132,14 +137,16 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups node demo --voters 3 --data-dir /var/lib/rgroups/demo --http 7880
     Node(NodeArgs),
-    /// Show whether the members agree on the view, which member slows the group, and why members
-    /// were removed. Does not join the cluster.
+    /// Show the health of a cluster and its topics, without joining it.
+    ///
+    /// Shows whether the members agree on the view, which member slows the group, and why members
+    /// were removed.
     ///
     /// Exit code 6: the views differ, or a member is slow, not ready or not responding.
     ///
     /// Example: rgroups status demo
     Status(StatusArgs),
-    /// Remove a member from a cluster, such as one that blocks all senders.
+    /// Remove a member, such as one that blocks all senders.
     ///
     /// The member logs the reason and stops. Exit code 5: it was removed, but did not acknowledge.
     ///
@@ -161,9 +168,9 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups counter demo tickets add 5
     Counter(CounterArgs),
-    /// Run a command while holding a distributed lock, or show the holder of a lock.
+    /// Run a command under a distributed lock, or show its holder.
     ///
-    /// Example: rgroups lock run demo deploy --wait 30s -- ./deploy.sh
+    /// Example: rgroups lock run demo deploy --timeout 30s -- ./deploy.sh
     Lock(LockArgs),
     /// Print the leader of an election, without joining the cluster.
     ///
@@ -171,7 +178,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups leader demo scheduler --follow
     Leader(LeaderArgs),
-    /// Fetch the state of a cluster into a file, or provide a file as the state.
+    /// Fetch the state of a cluster into a file, or provide it from one.
     ///
     /// Example: rgroups state get demo state.bin
     State(StateArgs),
@@ -181,14 +188,14 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups view demo --follow
     View(ViewArgs),
-    /// Decode a capture file (pcap, pcapng) or hex bytes and print each packet as a tree.
+    /// Print the packets of a capture (pcap, pcapng or hex) as trees.
     ///
     /// Traffic that was not decoded is listed at the end. Exit code 5: data that looks like JGroups
     /// traffic could not be decoded.
     ///
     /// Example: tcpdump -i lo -w - | rgroups decode -
     Decode(DecodeArgs),
-    /// Query rgroups and JGroups members for diagnostics without joining, like JGroups' probe.sh.
+    /// Query the diagnostics of members, like JGroups' probe.sh.
     ///
     /// Members respond only if `diag.enabled=true` is set in their transport.
     ///
@@ -201,19 +208,20 @@ pub(crate) enum Command {
         /// The file to create, with mode 0600. It must not exist.
         file: std::path::PathBuf,
     },
-    /// List and rotate the keys of a key file. Running members follow its changes.
+    /// List and rotate the keys of a key file.
     ///
-    /// To rotate, finish each step on all hosts before the next: add, use, remove.
+    /// Running members follow the changes of the file. To rotate, finish each step on all hosts
+    /// before the next: add, use, remove.
     ///
     /// Example: rgroups key add cluster.key
     Key {
         #[command(subcommand)]
         action: KeyAction,
     },
-    /// Diagnose why members do not find each other: addresses, multicast, buffers, ports,
-    /// discovery.
+    /// Diagnose why members do not find each other.
     ///
-    /// Exit code 6: a check failed.
+    /// Checks addresses, multicast, buffers, ports and discovery. Exit code 6: a check failed, or no
+    /// member of --cluster responded.
     ///
     /// Example: rgroups doctor --cluster demo
     Doctor(DoctorArgs),
@@ -243,32 +251,6 @@ pub(crate) enum Command {
     /// Supervise the command of `lock run` (internal).
     #[command(hide = true)]
     LockSupervisor(LockSupervisorArgs),
-}
-
-/// Options for joining a cluster.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct JoinArgs {
-    /// Transport preset; the default is tcp if --hosts is given.
-    #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
-    #[arg(default_value_if("hosts", ArgPredicate::IsPresent, "tcp"))]
-    pub(crate) transport: Transport,
-    /// Logical name of this member (default: the host name and a number).
-    #[arg(short, long)]
-    pub(crate) name: Option<String>,
-    /// Stay out of the application's views, RPC targets and acknowledgements. Implied by lock,
-    /// counter, map, store, request, evict, node and state get.
-    #[arg(long)]
-    pub(crate) administrative: bool,
-    /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
-    /// (default with --transport tcp: 127.0.0.1:7800).
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
-    pub(crate) hosts: Vec<Endpoint>,
-    /// Filled in from the global options.
-    #[arg(skip)]
-    pub(crate) stack: StackArgs,
-    /// Maximum time to wait for the join. Does not limit waiting for messages.
-    #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
-    pub(crate) timeout: Duration,
 }
 
 /// The transport presets.
@@ -345,9 +327,9 @@ pub(crate) struct StateGetArgs {
     /// Name or address of the provider (default: try each member until one provides the state).
     #[arg(long, value_name = "MEMBER")]
     pub(crate) from: Option<String>,
-    /// Maximum duration of the transfer.
+    /// Maximum time to wait for the complete state.
     #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
     /// State transfer protocol, replacing the one in the stack. STATE and STATE_SOCK stream files
     /// of any size; STATE_TRANSFER holds at most 2 GB in memory. All members must use the same
     /// protocol.
@@ -423,7 +405,7 @@ pub(crate) struct SendArgs {
     /// Maximum time to wait for the recipients to confirm that they have consumed all messages;
     /// with --topic, for each message.
     #[arg(long, value_parser = duration, default_value = "120s", value_name = "TIME")]
-    pub(crate) confirm: Duration,
+    pub(crate) timeout: Duration,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
@@ -557,7 +539,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, requires = "cluster")]
     pub(crate) join: bool,
     /// Logical name for --join, in case AUTH checks it.
-    #[arg(short, long, requires = "join")]
+    #[arg(short, long, requires = "join", help_heading = CONNECTION)]
     pub(crate) name: Option<String>,
     /// Time to listen to the multicast group.
     #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
@@ -565,17 +547,8 @@ pub(crate) struct DoctorArgs {
     /// Write the findings and the configuration to a file, for a bug report.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// Transport preset; the default is tcp if --hosts is given.
-    #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
-    #[arg(default_value_if("hosts", ArgPredicate::IsPresent, "tcp"))]
-    pub(crate) transport: Transport,
-    /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
-    /// (default with --transport tcp: 127.0.0.1:7800).
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
-    pub(crate) hosts: Vec<Endpoint>,
-    /// Filled in from the global options.
-    #[arg(skip)]
-    pub(crate) stack: StackArgs,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
 }
 
 /// Parses a duration such as `500ms`, `20s` or `1h 30m`; a bare number is seconds.

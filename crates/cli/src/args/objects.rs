@@ -63,7 +63,8 @@ pub(crate) struct MapArgs {
     #[arg(value_enum)]
     pub(crate) verb: MapVerb,
     /// KEY, or KEY VALUE: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:, or
-    /// json: followed by any JSON value (not with --jgroups).
+    /// json: followed by any JSON value. A VALUE that is JSON, such as 3, true or '"3"', needs no
+    /// prefix. --jgroups does not support JSON.
     #[arg(value_name = "KEY|VALUE")]
     pub(crate) args: Vec<String>,
     /// Time after which the entry that `put` writes expires (default: never).
@@ -77,9 +78,9 @@ pub(crate) struct MapArgs {
     /// the same key concurrently.
     #[arg(long)]
     pub(crate) jgroups: bool,
-    /// Timeout of the operation.
+    /// Maximum time to wait for the result of the operation.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -101,9 +102,9 @@ pub(crate) struct CounterArgs {
     /// Use JGroups' COUNTER protocol, which the coordinator must run.
     #[arg(long)]
     pub(crate) jgroups: bool,
-    /// Timeout of the operation.
+    /// Maximum time to wait for the result of the operation.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
     /// Polling interval of `watch`.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) every: Duration,
@@ -154,7 +155,7 @@ pub(crate) enum LockAction {
     /// or no replica; 126 the command cannot be run; 127 the command was not found; 2 invalid
     /// usage; 3 invalid configuration.
     ///
-    /// Example: rgroups lock run demo deploy --wait 30s -- sh -c './deploy.sh --fence
+    /// Example: rgroups lock run demo deploy --timeout 30s -- sh -c './deploy.sh --fence
     /// $RGROUPS_LOCK_TOKEN'
     Run(LockRunArgs),
     /// Print the holder of a lock, how long it has been held, and the number of waiters.
@@ -179,9 +180,9 @@ pub(crate) struct LockRunArgs {
     pub(crate) election: bool,
     /// Maximum time to wait for the lock (default: unlimited).
     #[arg(long, value_parser = duration, value_name = "TIME")]
-    pub(crate) wait: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// Fail instead of waiting if the lock is held.
-    #[arg(long = "try", conflicts_with = "wait")]
+    #[arg(long = "try", conflicts_with = "timeout")]
     pub(crate) no_wait: bool,
     /// Time between a terminating signal and SIGKILL. An expiring lease shortens it.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
@@ -197,7 +198,7 @@ pub(crate) struct LockStatusArgs {
     pub(crate) lock: String,
     /// Maximum time to wait for the store's response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
-    pub(crate) within: Duration,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, Args)]

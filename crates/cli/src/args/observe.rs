@@ -1,8 +1,7 @@
 //! Arguments of `view`, `status` and `leader`, which query a cluster without joining it.
 
-use super::{StackArgs, Transport, duration, stack};
+use super::{ConnectionArgs, duration};
 use clap::Args;
-use rgroups::Endpoint;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -40,17 +39,8 @@ pub(crate) struct ObserveArgs {
     /// Poll about once per second and print each change, until interrupted.
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Transport preset; the default is tcp if --hosts is given.
-    #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
-    #[arg(default_value_if("hosts", clap::builder::ArgPredicate::IsPresent, "tcp"))]
-    pub(crate) transport: Transport,
-    /// TCP only: comma-separated addresses for discovery, such as 192.0.2.7:7800 or 192.0.2.7[7800]
-    /// (default: 127.0.0.1:7800).
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
-    pub(crate) hosts: Vec<Endpoint>,
-    /// Filled in from the global options.
-    #[arg(skip)]
-    pub(crate) stack: StackArgs,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Maximum time to wait for the first response. Exit code 4: no member responded.
     #[arg(long, value_parser = duration, default_value = "3s", value_name = "TIME")]
     pub(crate) timeout: Duration,

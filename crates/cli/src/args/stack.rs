@@ -1,5 +1,6 @@
 //! The global options that select a protocol stack, and the arguments of `config`.
 
+use super::help::{self, CONNECTION};
 use super::{Cli, Command, LockAction, StateAction, StoreAction};
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Subcommand, ValueEnum};
@@ -21,22 +22,27 @@ pub struct StackArgs {
         env = "RGROUPS_CONFIG",
         value_name = "FILE"
     )]
+    #[arg(help_heading = CONNECTION)]
     pub config: Option<String>,
     /// Define a property (`-D jgroups.bind_addr=loopback`) or set a protocol attribute
     /// (`-D MFC.max_credits=2M`); may be repeated.
     #[arg(short = 'D', global = true, value_name = "NAME=VALUE")]
+    #[arg(help_heading = CONNECTION)]
     pub define: Vec<String>,
     /// Discover members through dns://NAME, file://DIR, postgres://…, mysql://…, sqlite://FILE,
     /// k8s://NAMESPACE/LABELS or s3://BUCKET/PREFIX. Selects the tcp preset.
     #[arg(long, global = true, env = "RGROUPS_DISCOVERY", hide_env_values = true)]
     #[arg(value_name = "URL")]
+    #[arg(help_heading = CONNECTION)]
     pub(crate) discovery: Option<String>,
     /// Authenticate and encrypt all traffic with the cluster key in this file; see `keygen`.
     #[arg(long, global = true, env = "RGROUPS_KEY_FILE", value_name = "FILE")]
     #[arg(hide_env_values = true)]
+    #[arg(help_heading = CONNECTION)]
     pub key_file: Option<PathBuf>,
     /// Use the network without a cluster key, open to every host (or set RGROUPS_INSECURE=1).
     #[arg(long, global = true)]
+    #[arg(help_heading = CONNECTION)]
     pub insecure: bool,
     /// Whether `--transport` or its environment variable is set.
     #[arg(skip)]
@@ -93,7 +99,10 @@ impl Cli {
     /// Parses the command line. Exits on a usage error.
     pub(crate) fn from_command_line() -> Self {
         let matches =
-            Self::command().try_get_matches().unwrap_or_else(|e| exit_without_secrets(&e));
+            help::group_commands(Self::command()).try_get_matches().unwrap_or_else(|mut e| {
+                help::omit_hidden_suggestions(&Self::command(), &mut e);
+                exit_without_secrets(&e)
+            });
         let mut cli = Self::from_arg_matches(&matches)
             .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
         let stack = &mut cli.global.stack;
@@ -112,33 +121,33 @@ impl Cli {
         match &mut self.command {
             Command::Up(a) => a.stack = stack,
             Command::UpMember(a) => a.stack = stack,
-            Command::Chat(a) => a.join.stack = stack,
-            Command::Send(a) => a.join.stack = stack,
-            Command::Recv(a) => a.join.stack = stack,
-            Command::Request(a) => a.join.stack = stack,
-            Command::Serve(a) => a.join.stack = stack,
-            Command::Map(a) => a.shared.join.stack = stack,
-            Command::Node(a) => a.join.stack = stack,
+            Command::Chat(a) => a.join.connection.stack = stack,
+            Command::Send(a) => a.join.connection.stack = stack,
+            Command::Recv(a) => a.join.connection.stack = stack,
+            Command::Request(a) => a.join.connection.stack = stack,
+            Command::Serve(a) => a.join.connection.stack = stack,
+            Command::Map(a) => a.shared.join.connection.stack = stack,
+            Command::Node(a) => a.join.connection.stack = stack,
             Command::Store(a) => match &mut a.action {
                 StoreAction::Status(shared)
                 | StoreAction::Voters { shared, .. }
                 | StoreAction::Backup { shared, .. }
                 | StoreAction::Restore { shared, .. }
-                | StoreAction::Recover { shared, .. } => shared.join.stack = stack,
+                | StoreAction::Recover { shared, .. } => shared.join.connection.stack = stack,
             },
-            Command::Status(a) => a.observe.stack = stack,
-            Command::Evict(a) => a.join.stack = stack,
-            Command::View(a) => a.observe.stack = stack,
-            Command::Counter(a) => a.shared.join.stack = stack,
+            Command::Status(a) => a.observe.connection.stack = stack,
+            Command::Evict(a) => a.join.connection.stack = stack,
+            Command::View(a) => a.observe.connection.stack = stack,
+            Command::Counter(a) => a.shared.join.connection.stack = stack,
             Command::Lock(a) => match &mut a.action {
-                LockAction::Run(a) => a.shared.join.stack = stack,
-                LockAction::Status(a) => a.shared.join.stack = stack,
+                LockAction::Run(a) => a.shared.join.connection.stack = stack,
+                LockAction::Status(a) => a.shared.join.connection.stack = stack,
             },
-            Command::Leader(a) => a.observe.stack = stack,
-            Command::Doctor(a) => a.stack = stack,
+            Command::Leader(a) => a.observe.connection.stack = stack,
+            Command::Doctor(a) => a.connection.stack = stack,
             Command::State(a) => match &mut a.action {
-                StateAction::Get(a) => a.join.stack = stack,
-                StateAction::Put(a) => a.join.stack = stack,
+                StateAction::Get(a) => a.join.connection.stack = stack,
+                StateAction::Put(a) => a.join.connection.stack = stack,
             },
             Command::Config(_)
             | Command::Keygen { .. }

@@ -1,5 +1,6 @@
 //! Arguments of `up` and `up-ctl`.
 
+use super::help::CONNECTION;
 use super::{StackArgs, Transport, duration};
 use clap::{Args, Subcommand};
 use rgroups::Endpoint;
@@ -11,7 +12,7 @@ pub(crate) struct UpArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(crate::up::MAX_MEMBERS)))]
     pub(crate) nodes: u8,
     /// Transport preset.
-    #[arg(long, value_enum, default_value_t = Transport::Udp)]
+    #[arg(long, value_enum, default_value_t = Transport::Udp, help_heading = CONNECTION)]
     pub(crate) transport: Transport,
     /// Cluster name.
     #[arg(long, default_value = "demo")]

@@ -9,7 +9,7 @@ use rgroups::BindChoice;
 use rgroups_wire::ProtId;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Number of probes in the loopback test.
@@ -159,7 +159,11 @@ impl SocketPair {
         receiver.set_reuse_address(true)?;
         // Binding to the group address filters out other groups' packets. Windows does not allow
         // it.
-        let at = if cfg!(windows) { SocketAddr::new(choice.ip, group.port()) } else { group };
+        let at = match group {
+            SocketAddr::V4(g) if cfg!(windows) => (Ipv4Addr::UNSPECIFIED, g.port()).into(),
+            SocketAddr::V6(g) if cfg!(windows) => (Ipv6Addr::UNSPECIFIED, g.port()).into(),
+            SocketAddr::V4(_) | SocketAddr::V6(_) => group,
+        };
         receiver.bind(&at.into())?;
         match (group.ip(), choice.ip) {
             (IpAddr::V4(g), IpAddr::V4(ip)) => {

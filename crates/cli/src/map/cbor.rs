@@ -24,6 +24,16 @@ pub(super) fn parse(word: &str) -> Result<Cbor, Failure> {
     })
 }
 
+/// Parses the value of an entry, which needs no prefix if it is JSON. A number that would not be
+/// printed as it was written, such as the version 1.10, remains a string.
+pub(super) fn parse_value(word: &str) -> Result<Cbor, Failure> {
+    match serde_json::from_str(word) {
+        Ok(Cbor::Float(number)) if format!("{number:?}") != word => parse(word),
+        Ok(value) => Ok(value),
+        Err(_) => parse(word),
+    }
+}
+
 /// Converts a value to JSON. A value that JSON cannot represent becomes a string.
 pub(super) fn json(value: &Cbor) -> Value {
     match value {
@@ -74,6 +84,22 @@ mod tests {
             assert_eq!(json(&parse(word).unwrap()), expected, "{word}");
         }
         assert!(parse("json:{").is_err());
+    }
+
+    #[test]
+    fn json_values_need_no_prefix() {
+        for (word, expected) in [
+            ("3", json!(3)),
+            ("0.5", json!(0.5)),
+            ("[true]", json!([true])),
+            ("int:3", json!(3)),
+            (r#""3""#, json!("3")),
+            ("blue", json!("blue")),
+            ("007", json!("007")),
+            ("1.10", json!("1.10")),
+        ] {
+            assert_eq!(json(&parse_value(word).unwrap()), expected, "{word}");
+        }
     }
 
     #[test]

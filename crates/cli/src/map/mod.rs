@@ -40,20 +40,26 @@ pub(crate) async fn run(a: &MapArgs, json: bool) -> Result<u8, Failure> {
         #[cfg(not(feature = "jgroups-objects"))]
         true => Err(crate::host_cluster::jgroups_unavailable()),
         #[cfg(feature = "jgroups-objects")]
-        true => jgroups::run(a, action(a.verb, &a.args, crate::values::value)?, printer).await,
-        false => native::run(a, action(a.verb, &a.args, cbor::parse)?, printer).await,
+        true => {
+            let parse = crate::values::value;
+            jgroups::run(a, action(a.verb, &a.args, parse, parse)?, printer).await
+        }
+        false => {
+            native::run(a, action(a.verb, &a.args, cbor::parse, cbor::parse_value)?, printer).await
+        }
     }
 }
 
 fn action<V>(
     verb: MapVerb,
     words: &[String],
-    parse: impl Fn(&str) -> Result<V, Failure>,
+    parse_key: impl Fn(&str) -> Result<V, Failure>,
+    parse_value: impl Fn(&str) -> Result<V, Failure>,
 ) -> Result<Action<V>, Failure> {
     match (verb, words) {
-        (MapVerb::Get, [key]) => Ok(Action::Get(parse(key)?)),
-        (MapVerb::Del, [key]) => Ok(Action::Del(parse(key)?)),
-        (MapVerb::Put, [key, value]) => Ok(Action::Put(parse(key)?, parse(value)?)),
+        (MapVerb::Get, [key]) => Ok(Action::Get(parse_key(key)?)),
+        (MapVerb::Del, [key]) => Ok(Action::Del(parse_key(key)?)),
+        (MapVerb::Put, [key, value]) => Ok(Action::Put(parse_key(key)?, parse_value(value)?)),
         (MapVerb::List, []) => Ok(Action::List),
         (MapVerb::Watch, []) => Ok(Action::Watch),
         (MapVerb::Get | MapVerb::Del, _) => {
@@ -133,9 +139,9 @@ mod tests {
 
     #[test]
     fn arguments_parse_as_keys_and_values() {
-        let put = action(MapVerb::Put, &words(&["int:1", "x"]), value).expect("well formed");
+        let put = action(MapVerb::Put, &words(&["int:1", "x"]), value, value).expect("well formed");
         assert_eq!(put, Action::Put(ObjectValue::Int(1), ObjectValue::Str("x".into())));
-        assert_eq!(action(MapVerb::List, &[], value).expect("well formed"), Action::List);
+        assert_eq!(action(MapVerb::List, &[], value, value).expect("well formed"), Action::List);
     }
 
     #[test]
@@ -149,7 +155,7 @@ mod tests {
             (MapVerb::Watch, &["a"]),
             (MapVerb::Get, &["int:x"]),
         ] {
-            assert!(action(verb, &words(args), value).is_err(), "{verb:?} {args:?}");
+            assert!(action(verb, &words(args), value, value).is_err(), "{verb:?} {args:?}");
         }
     }
 }

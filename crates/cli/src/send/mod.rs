@@ -1,6 +1,6 @@
 //! `send`: transmits lines, a file or generated messages, and reports which members have them.
 //!
-//! The design is described in `docs/internals/decisions/062-send-and-recv-confirm-end-to-end.md`.
+//! The design is described in `docs/internals/acknowledgements.md`.
 
 mod input;
 mod recipients;
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
 }
 
 async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Summary, Failure> {
-    members::wait_for(args.members, args.join.timeout, ch).await?;
+    members::wait_for(args.members, args.join.join_timeout, ch).await?;
     let to = match &args.to {
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
@@ -83,6 +83,6 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         members,
         awaited: true,
         unicast: to.is_some(),
-        confirm_timeout: args.confirm,
+        confirm_timeout: args.timeout,
     })
 }

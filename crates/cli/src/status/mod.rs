@@ -4,6 +4,7 @@
 mod snapshot;
 mod text;
 mod timeline;
+mod topics;
 
 pub(crate) use snapshot::Snapshot;
 

@@ -2,6 +2,7 @@
 //! specifies the JSON form. Text is unescaped, and must be escaped wherever it is displayed.
 
 use super::timeline::{self, Change, Removed};
+use super::topics::{self, Topic};
 use crate::failure::Failure;
 use crate::{output, store};
 use rgroups::{Address, Directions, MemberReport, ObservedView, StoreReport};
@@ -24,6 +25,7 @@ pub(crate) struct Snapshot {
     pub(super) problems: Vec<String>,
     pub(super) groups: Vec<Group>,
     pub(super) members: Vec<Member>,
+    pub(super) topics: Vec<Topic>,
     pub(super) removed: Vec<Removed>,
     /// Newest first.
     pub(super) timeline: Vec<Change>,
@@ -78,6 +80,8 @@ pub(super) enum State {
     /// At least one member waits for it.
     Slow,
     NotReady,
+    /// The cluster is split, and its view contains at most half of the members.
+    Isolated,
     NoResponse,
 }
 
@@ -176,6 +180,7 @@ impl Snapshot {
             headline,
             problems: disagreement.into_iter().chain(problems(&members)).collect(),
             groups,
+            topics: topics::build(views, &members),
             members,
             removed,
             timeline,
@@ -264,6 +269,11 @@ fn problems(members: &[Member]) -> Vec<String> {
             not_ready.entry(&member.state_text).or_default().push(member.name.clone());
         }
     }
+    let isolated = members.iter().filter(|member| member.state == State::Isolated);
+    let isolated = list(isolated.map(|member| member.name.clone()));
+    if !isolated.is_empty() {
+        problems.push(format!("Isolated, without a majority of the members: {isolated}"));
+    }
     let sentence = |(why, names)| format!("Not ready ({why}): {}", list(names));
     problems.extend(not_ready.into_iter().map(sentence));
     problems
@@ -287,11 +297,17 @@ fn members(views: &[ObservedView], earlier: &[ObservedView], names: &Names) -> V
         peers.filter_map(|peer| index.get(&peer.peer).copied()).collect()
     };
     let slow: BTreeSet<usize> = reports(views).flat_map(blocking).collect();
+    let total = order.len();
     let member = |(i, (id, group)): (usize, (Address, usize))| {
         let (view, report) = (views[group].view(), views[group].report_of(id));
         let not_ready = report.iter().flat_map(|r| &r.not_ready).map(ToString::to_string);
+        let is_isolated = view.members().len() * 2 <= total;
         let (state, state_text) = match list(not_ready) {
             _ if !respondents.contains_key(&id) => (State::NoResponse, "no response".to_owned()),
+            reasons if is_isolated && reasons.is_empty() => {
+                (State::Isolated, "isolated".to_owned())
+            }
+            reasons if is_isolated => (State::Isolated, format!("isolated, {reasons}")),
             reasons if !reasons.is_empty() => (State::NotReady, reasons),
             _ if slow.contains(&i) => (State::Slow, "slow".to_owned()),
             _ => (State::Ok, "ok".to_owned()),

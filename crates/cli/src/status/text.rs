@@ -31,6 +31,10 @@ pub(super) fn render(snapshot: &Snapshot, history: usize) -> String {
     lines.push(String::new());
     let rows = snapshot.members.iter().map(|member| row(snapshot, member));
     lines.extend(table([COLUMNS.map(str::to_owned)].into_iter().chain(rows).collect()));
+    if !snapshot.topics.is_empty() {
+        lines.push(String::new());
+        lines.extend(topic_table(snapshot));
+    }
     if !snapshot.removed.is_empty() {
         lines.extend([String::new(), "Removed in the last 10 minutes:".to_owned()]);
         let rows =
@@ -76,6 +80,20 @@ fn row(snapshot: &Snapshot, member: &Member) -> [String; 11] {
         or_dash(details.map(|details| format!("{} kB", details.unread_bytes / 1_000))),
         or_dash(Some(blockers).filter(|names| !names.is_empty())),
     ]
+}
+
+fn topic_table(snapshot: &Snapshot) -> Vec<String> {
+    let name = |index: usize| snapshot.members[index].name.clone();
+    let mut rows = vec![["TOPIC", "SLOWEST", "UNREAD", "SUBSCRIBERS"].map(str::to_owned)];
+    for topic in &snapshot.topics {
+        rows.push([
+            topic.name.clone(),
+            topic.slowest.map_or_else(|| "-".to_owned(), name),
+            format!("{} kB", topic.unread_bytes / 1_000),
+            list(topic.subscribers.iter().copied().map(name)),
+        ]);
+    }
+    table(rows)
 }
 
 /// Returns the unit, in seconds, to which an uptime is rounded down.

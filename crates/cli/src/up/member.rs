@@ -16,8 +16,15 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause before each read of a slow member.
 const SLOW_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// The same for [`BULK_TOPIC`]. It is longer, so that most of the backlog stays in that topic.
+const SLOW_BULK_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The size and the interval of the messages that exhaust the credit of a slow member.
 const LOAD: (usize, Duration) = (48_000, Duration::from_millis(2));
+
+/// The topic to which each member publishes its number of multicasts.
+const TICKS_TOPIC: &str = "ticks";
+/// The topic that carries the load on a slow member.
+const BULK_TOPIC: &str = "bulk";
 
 /// The settings of one member.
 #[derive(Clone, Debug)]
@@ -115,14 +122,24 @@ async fn participate(
     let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
     let (mut sent, mut delivered, mut reported) = (0u64, 0u64, (0, 0));
     let (mut slow_reads, mut load) = (Pace::new(SLOW_READ_INTERVAL), Pace::new(LOAD.1));
-    let payload = bytes::Bytes::from(vec![0; LOAD.0]);
+    let mut slow_bulk_reads = Pace::new(SLOW_BULK_READ_INTERVAL);
+    let payload = "x".repeat(LOAD.0);
+    let (ticks, bulk) = (ch.topic::<u64>(TICKS_TOPIC), ch.topic::<String>(BULK_TOPIC));
+    let (mut tick_items, mut bulk_items) = (ticks.subscribe(), bulk.subscribe());
     let Ok(mut statuses) = ch.store_statuses() else { return };
     let mut reported_role = "";
     loop {
         tokio::select! {
             () = load.tick(), if load.is_active() => {
+                // A topic takes only a share of the credit. Raw messages take the rest.
+                let _ = bulk.try_publish(&payload);
                 sent += u64::from(ch.try_send(Message::multicast(payload.clone())).is_ok());
             }
+            Some(_) = tick_items.next() => {}
+            Some(_) = async {
+                slow_bulk_reads.tick().await;
+                bulk_items.next().await
+            } => {}
             ev = async {
                 if ch.is_open() {
                     slow_reads.tick().await;
@@ -163,13 +180,17 @@ async fn participate(
             }
             _ = report_timer.tick() => if reported != (sent, delivered) {
                 reported = (sent, delivered);
+                let _ = ticks.try_publish(&sent);
                 if reports.send(Report::Traffic { sent, delivered }).await.is_err() {
                     return;
                 }
             },
             instruction = instructions.recv() => match instruction {
                 Some(Instruction::Block { peers }) => ch.admin().block(peers),
-                Some(Instruction::Slow { time }) => slow_reads.start(time),
+                Some(Instruction::Slow { time }) => {
+                    slow_reads.start(time);
+                    slow_bulk_reads.start(time);
+                }
                 Some(Instruction::Load { time }) => load.start(time),
                 Some(Instruction::Leave) | None => return,
             },

@@ -10,7 +10,7 @@ fn wrong_usage_exits_with_2() {
     assert_eq!(run(&["send", "demo", "--size", "5"]).code, Some(2), "--size needs --count");
     assert_eq!(run(&["up", "--nodes", "0"]).code, Some(2));
     assert_eq!(run(&["recv", "demo", "--for", "soon"]).code, Some(2));
-    assert_eq!(run(&["chat", "demo", "--timeout", "1e30"]).code, Some(2));
+    assert_eq!(run(&["chat", "demo", "--join-timeout", "1e30"]).code, Some(2));
     assert_eq!(run(&["chat", "demo", "-D", "nonsense"]).code, Some(2));
     assert_eq!(run(&["chat", "demo", "--transport", "inproc"]).code, Some(2));
     assert_eq!(run(&["up-ctl", "partition", "A,B"]).code, Some(2));
@@ -91,7 +91,7 @@ fn failed_operation_exits_with_1_and_gives_a_hint() {
 
 #[test]
 fn non_local_bind_address_exits_with_4() {
-    let args = ["chat", "demo", "-DUDP.bind_addr=203.0.113.7", "--timeout", "2s"];
+    let args = ["chat", "demo", "-DUDP.bind_addr=203.0.113.7", "--join-timeout", "2s"];
     let ended = run(&args);
     assert_eq!(ended.code, Some(4), "{}", ended.stderr);
 }
@@ -159,4 +159,19 @@ fn text_of_peers_is_escaped_on_a_terminal() {
     let (_, got) = json.find(TIMEOUT, |v| v["type"] == "message");
     assert_eq!(got["text"], "\x1b[2Jgone", "JSON output preserves the text");
     assert_eq!(got["from"], "evil\\u{1b}[2J");
+}
+
+#[test]
+fn short_help_groups_the_commands_in_45_lines() {
+    let lines = Proc::start_with_env(&["-h"], &[("COLUMNS", "80")]).wait(TIMEOUT).stdout;
+    assert!(lines.len() <= 45 && lines.iter().all(|line| line.len() <= 80), "{lines:#?}");
+    let heading = lines.iter().position(|line| line == "Coordinate:").expect("a heading");
+    assert!(lines[heading + 1].starts_with("  node "), "{lines:#?}");
+    assert!(run(&["--help"]).stdout.concat().contains("--key-file <FILE>"));
+}
+
+#[test]
+fn only_visible_commands_are_suggested() {
+    assert!(!run(&["members"]).stderr.contains("up-member"));
+    assert!(run(&["docter"]).stderr.contains("'doctor'"));
 }

@@ -67,7 +67,7 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
     let net = Net::udp();
     let mut other = net.start("chat", "A", &[]);
     other.view(TIMEOUT, &["A"]);
-    let ended = counter(&net, &["add", "1", "--within=1s", "--jgroups"]);
+    let ended = counter(&net, &["add", "1", "--timeout=1s", "--jgroups"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let error = &ended.objects()[0]["error"];
     assert_eq!(error["code"], "RG0902", "{error}");

@@ -80,14 +80,15 @@ impl Drop for Multicaster {
 }
 
 #[test]
-fn working_network_has_no_failures() {
+fn absent_cluster_is_the_only_failure_on_a_working_network() {
     let ended = on_loopback(port(), &["--cluster", "demo", "--listen", "500ms"]);
-    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert_eq!(ended.code, Some(6), "{ended:?}");
+    assert_eq!(lines(&ended).iter().filter(|line| line["kind"] == "fail").count(), 1);
     let multicast = texts(&ended, "ok", "multicast");
     assert!(multicast[0].contains("20 of 20 looped back"), "{multicast:?}");
     let bind = texts(&ended, "ok", "bind");
     assert!(bind[0].starts_with("lo 127.0.0.1 (rule 1 of 1"), "{bind:?}");
-    assert!(texts(&ended, "warn", "discovery")[0].contains("no member of \"demo\" responded"));
+    assert!(texts(&ended, "fail", "discovery")[0].contains("no member of \"demo\" responded"));
 }
 
 #[test]
@@ -604,4 +605,30 @@ fn probe_finds_a_member_on_an_ipv6_only_host() {
     let ended = in_namespace(&script, &[]);
     let physical = ended.objects()[0]["physical"].to_string();
     assert!(physical.starts_with("\"[fd00::1]:"), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn keyed_command_finds_a_keyed_up() {
+    let script = format!(
+        "{INTERFACE}; dir=$(mktemp -d); trap 'kill $!; wait; rm -r $dir' EXIT; \
+         \"$1\" keygen $dir/key; export XDG_RUNTIME_DIR=$dir RGROUPS_KEY_FILE=$dir/key; \
+         \"$1\" up --nodes=1 --no-http --for=30s & \"$1\" view demo --timeout=20s; exit"
+    );
+    let ended = in_namespace(&script, &[]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn members_warn_of_an_open_network_and_clients_do_not() {
+    let script = format!(
+        "{INTERFACE}; export RGROUPS_INSECURE=1; trap 'kill $!; wait' EXIT; \
+         timeout 30 \"$1\" node demo --voters=1 2>&1 & \
+         \"$1\" view demo --timeout=20s; \"$1\" counter demo c add; exit"
+    );
+    let ended = in_namespace(&script, &[]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(ended.stdout.concat().contains("RG0500"), "{ended:?}");
+    assert!(!ended.stderr.contains("RG0500"), "{ended:?}");
 }

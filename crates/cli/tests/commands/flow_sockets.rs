@@ -5,7 +5,7 @@
 //! By default the tests send 2 MB with reduced credit. `RGROUPS_FLOW_MB=60` sends 60 MB with the
 //! presets' credit, which shows that memory does not depend on the amount sent.
 //!
-//! Ids such as S0-1 refer to docs/reference/requirements.md.
+//! Ids such as S0-1 refer to docs/reference/verification.md.
 
 use crate::common;
 
@@ -68,7 +68,7 @@ impl Load {
         let (members, count) = (members.to_string(), self.messages().to_string());
         let size = MESSAGE.to_string();
         let load = ["--members", &members, "--count", &count, "--size", &size];
-        self.start(net, "send", "A", &[&load[..], &["--confirm", "600s"], options].concat())
+        self.start(net, "send", "A", &[&load[..], &["--timeout", "600s"], options].concat())
     }
 
     fn timeout(&self) -> Duration {

@@ -98,7 +98,7 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
     let token = token(&mut a);
     for (how, start) in [
         (&["--try"][..], "lock \"l\" is held by"),
-        (&["--wait", "4s"], "timed out after 4s acquiring lock \"l\": held by"),
+        (&["--timeout", "4s"], "timed out after 4s acquiring lock \"l\": held by"),
     ] {
         let ended = run_script_under_lock(&net, "B", how, "echo '{\"ran\": 1}'").wait(TIMEOUT * 2);
         assert_eq!(ended.code, Some(121), "{ended:?}");
@@ -111,7 +111,7 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
         assert_eq!(ended.stdout.len(), 1, "the command must not run: {ended:?}");
         // A long wait reports the holder.
         let reported = ended.stderr.contains("waiting for lock \"l\": held by A for ");
-        assert_eq!(reported, how[0] == "--wait", "{ended:?}");
+        assert_eq!(reported, how[0] == "--timeout", "{ended:?}");
     }
     a.write("0");
     assert_eq!(a.wait(TIMEOUT).code, Some(0));
@@ -192,7 +192,7 @@ fn election_has_one_leader_and_its_own_namespace() {
     let mut leader = run_script_under_lock(&net, "A", &["--election"], HOLD_LOCK_SCRIPT);
     let term = token(&mut leader);
     let rival =
-        run_script_under_lock(&net, "B", &["--election", "--wait=1s"], "true").wait(TIMEOUT);
+        run_script_under_lock(&net, "B", &["--election", "--timeout=1s"], "true").wait(TIMEOUT);
     assert_eq!(rival.code, Some(121), "{rival:?}");
     assert!(error(&rival).ends_with(&format!("held by A (term {term})")), "{rival:?}");
     assert_eq!(run_script_under_lock(&net, "B", &["--try"], "exit 3").wait(TIMEOUT).code, Some(3));
@@ -213,12 +213,12 @@ fn spawn_and_connect_failures_have_distinct_exit_codes() {
     assert_eq!(not_found, Some(127), "{printed}");
     assert_eq!(code(&["run", "l"], &["/"]).0, Some(126));
     assert_eq!(code(&["run", "l"], &[]).0, Some(2), "no command");
-    assert_eq!(code(&["run", "l", "--try", "--wait", "1s"], &["true"]).0, Some(2));
+    assert_eq!(code(&["run", "l", "--try", "--timeout", "1s"], &["true"]).0, Some(2));
     drop(voter);
     let no_group = &["run", "l", "-DGMS.must_join_timeout=1s"];
     let (not_connected, printed) = code(no_group, &["true"]);
     assert_eq!(not_connected, Some(123), "{printed}");
-    let too_few = &["run", "l", "--members", "2", "--timeout", "2s"];
+    let too_few = &["run", "l", "--members", "2", "--join-timeout", "2s"];
     assert_eq!(code(too_few, &["true"]).0, Some(123));
 }
 

@@ -102,7 +102,7 @@ fn values_are_shared_with_typed_maps() {
 
     let list: Vec<&str> = ["map", "demo", "m", "list"].into_iter().chain(net.options()).collect();
     assert_eq!(common::run(&list).stdout, [r#"1 = {"name":"Ann","visits":3}"#]);
-    assert_eq!(run(&net, &["put", "int:2", r#"json:{"name": "Bo", "visits": 0}"#]).code, Some(0));
+    assert_eq!(run(&net, &["put", "int:2", r#"{"name": "Bo", "visits": 0}"#]).code, Some(0));
     assert_eq!(block_on(users.get(&2)).unwrap(), Some(User { name: "Bo".into(), visits: 0 }));
     block_on(ch.close()).unwrap();
 }

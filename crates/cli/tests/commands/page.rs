@@ -32,6 +32,8 @@ fn page_shows_faults_and_their_reasons() {
     inject("C", "Partition");
     browser.await_text("h1", "Split into 2 groups: A, B / C");
     assert_eq!(browser.texts("#graph figure").len(), 2);
+    browser.await_text("#members tr:last-child .badge.bad", "isolated");
+    browser.await_text(".problem", "without a majority of the members: C");
     browser.click("//button[.='Heal']");
     browser.await_text("#timeline tr", "2 groups merged");
     browser.await_text("h1", "All 3 members agree");
@@ -43,6 +45,8 @@ fn page_shows_faults_and_their_reasons() {
     inject("B", "Slow");
     browser.await_text(".problem", "B slows the group");
     browser.await_text("#matrix td", "blocked");
+    browser.await_text("#topics tr:first-child", "bulk");
+    browser.await_text("#topics .badge.warn", "B");
     let evict = net.start("evict", "admin", &["B", "--reason", "too slow"]).wait(TIMEOUT);
     assert_eq!(evict.code, Some(0), "{evict:?}");
     browser.await_text("#removed p", "evicted by admin: too slow");

@@ -129,7 +129,7 @@ fn put(net: &Net, protocol: &str, name: &str, file: &Path, all: &[&str]) -> Proc
 /// Starts member C, which fetches the state into `file`.
 fn get(net: &Net, protocol: &str, file: &Path) -> Proc {
     let within = format!("{}s", transfer_timeout().as_secs());
-    let more = [path(file), "--protocol", protocol, "--within", &within];
+    let more = [path(file), "--protocol", protocol, "--timeout", &within];
     net.start_subcommand(&["state", "get"], "C", &more)
 }
 

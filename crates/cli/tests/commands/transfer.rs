@@ -123,7 +123,7 @@ fn recv_exits_with_5_when_messages_are_missing() {
 
 #[test]
 fn send_times_out_waiting_for_members() {
-    let s = Net::udp().start("send", "A", &["--members", "2", "--timeout", "2s", "--", "x"]);
+    let s = Net::udp().start("send", "A", &["--members", "2", "--join-timeout", "2s", "--", "x"]);
     let ended = s.wait(Duration::from_secs(20));
     assert_eq!(ended.code, Some(4));
     assert!(ended.stderr.contains("1 of 2 members"), "{}", ended.stderr);

@@ -104,7 +104,7 @@ fn only_the_deliver_level_waits_for_the_subscriber() {
     let unconfirmed = send(&net, &["--ack=none", "--", APPLES]).wait(TIMEOUT);
     assert_eq!(unconfirmed.code, Some(0), "{unconfirmed:?}");
     assert_eq!(unconfirmed.object("summary")["confirmed"], false);
-    assert_status(&send(&net, &["--confirm=1s", "--", APPLES]).wait(TIMEOUT), 5, "timed_out");
+    assert_status(&send(&net, &["--timeout=1s", "--", APPLES]).wait(TIMEOUT), 5, "timed_out");
     for _ in 0..4 {
         assert!(matches!(consume(&mut orders), Item::Message(_)));
     }
@@ -223,4 +223,22 @@ fn invalid_input_is_a_usage_error_that_names_its_origin() {
     let ended = sender.wait(TIMEOUT);
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.stderr.contains("line 3 of standard input is not valid JSON"), "{ended:?}");
+}
+
+#[test]
+fn status_names_the_slowest_subscriber_among_many_topics() {
+    let net = Net::udp();
+    let (_b, mut orders) = subscriber(&net);
+    let c = block_on(builder(&net, "C").join("demo")).unwrap();
+    let _idle: Vec<_> =
+        (0..1000).map(|i| c.topic::<()>(&format!("{i:0200}")).subscribe()).collect();
+    let topic = c.topic::<Order>("orders");
+    let _unread = topic.subscribe();
+    block_on(topic.publish(&Order { item: "x".repeat(5_000), quantity: 1 })).unwrap();
+    consume(&mut orders);
+
+    let lines = start_text(&net, &["status", "demo"]).wait(TIMEOUT).stdout;
+    let header = lines.iter().position(|line| line.starts_with("TOPIC")).expect("a table");
+    let first: Vec<&str> = lines[header + 1].split_whitespace().collect();
+    assert_eq!(first.join(" "), "orders C 5 kB B, C");
 }

@@ -43,6 +43,6 @@ fn send_fails_if_the_java_application_consumes_nothing() {
     let xml = world.plan("");
     let java = start_receiver(&world, &xml);
     java.request("pause");
-    let output = send(&world, &xml, &["--count", "3", "--size", "1000", "--confirm", "2s"]);
+    let output = send(&world, &xml, &["--count", "3", "--size", "1000", "--timeout", "2s"]);
     assert_eq!(output.status.code(), Some(5), "{output:?}");
 }

@@ -12,6 +12,7 @@ use rgroups_core::{Evidence, Suspicion, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_PEERS: usize = 256;
+const MAX_TOPICS: usize = 32;
 /// A peer blocks multicasts once its credit is below the maximum divided by this.
 const LOW_CREDIT_DIVISOR: u64 = 16;
 /// The number of members, from the oldest, that send their whole history to observers.
@@ -99,6 +100,7 @@ impl Reporter {
             suspicions: self.suspicions,
             blocked: stats.blocked_on_credits,
             unread_bytes: unconsumed.max(sum("CHANNEL", "unconsumed_bytes")),
+            topics: shared.routes.slowest_topics(MAX_TOPICS),
             max_credit: inspection.multicast_credits.iter().map(|account| account.max).max(),
             peers: peers(node, &inspection),
             names: mentioned(&history).into_iter().filter_map(name).collect(),

@@ -41,6 +41,10 @@ pub struct MemberReport {
     pub blocked: Duration,
     /// Payload bytes that were delivered and that the application has not consumed.
     pub unread_bytes: u64,
+    /// The topics to which this member subscribes, each with the bytes that its slowest subscription
+    /// has not consumed. Only the 32 topics with the most such bytes are listed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub topics: BTreeMap<String, u64>,
     /// The multicast credit that each member grants at most, in bytes; `None` without MFC.
     pub max_credit: Option<u64>,
     /// This member's relation to each member of its view, including itself. At most 256 are listed,

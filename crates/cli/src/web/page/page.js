@@ -7,7 +7,7 @@ const DENSE_FROM = 10; // members
 const MATRIX_LIMIT = 100; // members
 const TONES = {
   agreed: 'good', incomplete: 'warn', split: 'bad', no_members: 'bad',
-  ok: 'good', slow: 'warn', not_ready: 'warn', no_response: 'bad',
+  ok: 'good', slow: 'warn', not_ready: 'warn', isolated: 'bad', no_response: 'bad',
   join: 'good', leave: 'plain', removal: 'bad', merge: 'warn',
 };
 
@@ -138,6 +138,16 @@ function drawMembers() {
   ] : []);
 }
 
+function drawTopics() {
+  const columns = [['Topic'], ['Slowest subscriber'], ['Unread', 'number'], ['Subscribers', 'wrap secondary']];
+  const row = topic => {
+    const slowest = snapshot.members[topic.slowest];
+    return [clip(topic.name), slowest ? badge(slowest.state, clip(slowest.name)) : '–', bytes(topic.unread_bytes), names(topic.subscribers)];
+  };
+  $('topics-panel').hidden = snapshot.topics.length === 0;
+  show('topics', table(columns, snapshot.topics.map(row)));
+}
+
 function arrow([x1, y1], [x2, y2], gap) {
   const length = Math.hypot(x2 - x1, y2 - y1) - gap;
   const transform = `translate(${x1} ${y1}) rotate(${(Math.atan2(y2 - y1, x2 - x1) * 180) / Math.PI})`;
@@ -213,7 +223,7 @@ function drawDetail() {
   const role = s => (s.is_leader ? 'the leader' : s.is_voter ? 'a voter' : 'not a voter');
   const store = s => `${s.availability.replace('NoQuorum', 'no quorum').toLowerCase()}, `
     + `${s.reachable_voters} of ${plural(s.voters, 'voter')} reachable, target ${s.target_voters}, `
-    + `${bytes(s.bytes)} of ${bytes(s.quota)}; this member is ${role(s)}`;
+    + `${bytes(s.bytes)} of ${bytes(s.quota)}; this member is ${role(s)} and holds ${plural(s.locks_held, 'lock')}`;
   const facts = [
     ['State', badge(member.state, member.state_text)], ['Id', member.id], ['Address', member.address ?? 'unknown'],
     ['View', `${snapshot.groups[member.group].view}${member.is_coordinator ? ', coordinator' : ''}`], ['Version', version(member)],
@@ -242,6 +252,7 @@ function update(next) {
   samples = new Map(snapshot.members.map(m => [m.id, extended(m)]));
   drawHeadline();
   drawMembers();
+  drawTopics();
   show('graph', snapshot.groups.map(ring));
   drawMatrix();
   drawTimeline();

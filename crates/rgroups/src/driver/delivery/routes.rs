@@ -109,6 +109,20 @@ impl Routes {
         readers.map(|inbox| measure(inbox)).max().unwrap_or(0)
     }
 
+    /// Returns the `count` topics with the most unconsumed bytes in one inbox, and those amounts.
+    pub(crate) fn slowest_topics(&self, count: usize) -> BTreeMap<String, u64> {
+        let table = self.lock();
+        let mut topics = Vec::new();
+        for (route, readers) in &table.readers {
+            if route.is(RouteKind::Topic) {
+                let unconsumed = readers.values().map(|inbox| inbox.unconsumed()).max();
+                topics.push((route, unconsumed.unwrap_or(0)));
+            }
+        }
+        topics.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        topics.into_iter().take(count).map(|(route, bytes)| (route.name(), bytes)).collect()
+    }
+
     pub(crate) fn note_progress(&self) {
         self.has_progress.store(true, Ordering::Release);
     }
