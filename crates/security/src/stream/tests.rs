@@ -283,7 +283,14 @@ mod with_certificates {
             Pair::connect(&peer, &member).assert_works();
             Pair::connect(&member, &peer).assert_works();
         }
-        let names = ["blog.test", "*.test", "pods.test", ".pods.test", "a.b.pods.test", "spiffe://test/shop"];
+        let names = [
+            "blog.test",
+            "*.test",
+            "pods.test",
+            ".pods.test",
+            "a.b.pods.test",
+            "spiffe://test/shop",
+        ];
         for name in names.map(dns).into_iter().chain([uri("spiffe://test/shop/a"), None]) {
             let peer = context(&issue("peer.pem", name.clone()), &truststore);
             let [_, as_server] = details(&Pair::connect(&peer, &member));
@@ -365,7 +372,7 @@ fn cluster_key_connects_only_equal_services() {
     }
 }
 
-/// The vector was computed from docs/reference/wire-extensions.md with Python's `cryptography`.
+/// The vector was computed from docs/reference/wire-format.md with Python's `cryptography`.
 #[test]
 fn public_key_matches_an_independent_implementation() {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
