@@ -82,7 +82,7 @@ pub struct Stack {
     started: bool,
 }
 
-/// The parts of a layer's [`Spec`](crate::Spec) that the run loop uses.
+/// The parts of a layer's [`Spec`] that the run loop uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LayerInfo {
     name: &'static str,

@@ -113,7 +113,7 @@ impl SendQueue {
         self.overtaken += length.max(MIN_MESSAGE_COST);
     }
 
-    /// Appends a message. `block_time` is how long a head may block before credit is requested.
+    /// Appends a message.
     pub(super) fn push(&mut self, class: Class, msg: Message, length: u64, now: Time) {
         if self.is_empty() {
             self.blocked_since = now;

@@ -333,7 +333,7 @@ fn own_info(cx: &Cx<'_>) -> Merge3Header {
     }
 }
 
-/// Like [`body_of`], but returns a buffer that can be extended.
+/// Encodes `view`, without its subgroups, as the body of a view response.
 pub(super) fn encode_view(view: &View) -> Body {
     let mut b = BytesMut::new();
     b.bool(true);
