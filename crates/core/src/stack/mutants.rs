@@ -6,7 +6,7 @@ use crate::Cx;
 use crate::wire::SeqnoPair;
 
 /// A plausible protocol bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::Display, strum::EnumString)]
 #[non_exhaustive]
 #[strum(serialize_all = "kebab-case")]
 pub enum Mutant {
