@@ -336,7 +336,8 @@ impl<'a> Reader<'a> {
                     };
                     self.pos = inside + i + rest.len() + 1;
                     let message = format!("the value of {} contains '<'", name.text);
-                    self.session.error("RG0106", name.at, message).label = "write it as &lt;".into();
+                    self.session.error("RG0106", name.at, message).label =
+                        "write it as &lt;".into();
                     return None;
                 }
                 c if c == quote => {

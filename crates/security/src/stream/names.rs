@@ -25,7 +25,9 @@ impl Pattern {
             (Self::Dns(dns), GeneralName::DnsName(name)) => dns.eq_ignore_ascii_case(name.as_str()),
             (Self::Subdomain(domain), GeneralName::DnsName(name)) => {
                 let parts = name.as_str().split_once('.');
-                parts.is_some_and(|(label, parent)| !label.is_empty() && domain.eq_ignore_ascii_case(parent))
+                parts.is_some_and(|(label, parent)| {
+                    !label.is_empty() && domain.eq_ignore_ascii_case(parent)
+                })
             }
             _ => false,
         }

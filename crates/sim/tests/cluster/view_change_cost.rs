@@ -1,5 +1,5 @@
 //! Measures the cost of a view change, with and without view synchrony, for the simulator table in
-//! `docs/internals/view-change-cost.md`. By default only the small groups are measured and compared
+//! `docs/internals/scale.md`. By default only the small groups are measured and compared
 //! with the table. To measure all sizes and regenerate the table, run:
 //!
 //! ```text
@@ -205,8 +205,7 @@ fn rows(sizes: &[usize]) -> Vec<Row> {
 
 #[test]
 fn view_change_cost_table_is_up_to_date() {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/view-change-cost.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/scale.md");
     let page = std::fs::read_to_string(&path).expect("failed to read the page");
     let (before, rest) = page.split_once(BEGIN).expect("the page has a begin marker");
     let (table, after) = rest.split_once(END).expect("the page has an end marker");

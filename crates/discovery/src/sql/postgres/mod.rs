@@ -44,7 +44,9 @@ pub(super) async fn connect(
         }
         _ if is_system => return Err("sslrootcert=system requires sslmode=verify-full".into()),
         // These modes fall back to plain text, which would defeat the verification.
-        (None | Some(PgSslMode::Allow | PgSslMode::Prefer), _) if setting("sslrootcert").is_some() => {
+        (None | Some(PgSslMode::Allow | PgSslMode::Prefer), _)
+            if setting("sslrootcert").is_some() =>
+        {
             return Err("sslrootcert requires sslmode=require, verify-ca or verify-full".into());
         }
         (None | Some(PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer), _)

@@ -87,8 +87,12 @@ fn password_goes_only_to_a_trusted_server() {
     }
     assert_eq!(log_in("sslrootcert=system", &public, "127.0.0.1"), Ok(()));
     assert_eq!(log_in("sslmode=require", &public, "other.test"), Ok(()));
-    for query in ["sslrootcert=own.pem", "sslrootcert=system", "sslmode=verify-ca&sslrootcert=system", "sslmode=verify-ca"]
-    {
+    for query in [
+        "sslrootcert=own.pem",
+        "sslrootcert=system",
+        "sslmode=verify-ca&sslrootcert=system",
+        "sslmode=verify-ca",
+    ] {
         assert!(log_in(query, &public, "other.test").is_err(), "{query}");
     }
 }
