@@ -3,7 +3,6 @@
 use crate::common::http::await_response;
 use crate::common::{Net, Proc, TIMEOUT, eventually, run};
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::time::{Duration, SystemTime};
 
 fn directory(name: &str) -> String {
@@ -71,7 +70,9 @@ fn missing_property_does_not_turn_a_restriction_off() {
 }
 
 #[test]
+#[cfg(unix)]
 fn files_are_not_written_through_links() {
+    use std::os::unix::fs::symlink;
     let victim = directory("outside") + "/victim";
     let link = directory("key") + "/cluster.key";
     symlink(&victim, &link).unwrap();

@@ -39,7 +39,7 @@ impl NetInterface {
 /// Returns `None` if no interface has the address, or the system does not report it.
 pub(crate) fn interface_mtu(ip: IpAddr) -> Option<usize> {
     let has_ip = |i: &if_addrs::Interface| i.ip() == ip || (ip.is_loopback() && i.is_loopback());
-    query_mtu(&if_addrs::get_if_addrs().ok()?.into_iter().find(has_ip)?)
+    if_addrs::get_if_addrs().ok()?.into_iter().filter(has_ip).find_map(|i| query_mtu(&i))
 }
 
 /// Queries the MTU through a socket, because /sys may show another network namespace.
