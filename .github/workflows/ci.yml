@@ -30,6 +30,7 @@ jobs:
       - run: cargo fmt --all --check
       - run: cargo clippy --locked --workspace --all-targets --features full -- -D warnings
       - run: RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --features full --no-deps
+      - run: .ci/api
       - run: sh .ci/purity
       - name: Check the minimum Rust version
         run: |
