@@ -28,7 +28,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: Swatinem/rust-cache@v2
       - run: cargo fmt --all --check
-      - run: cargo clippy --locked --workspace --all-targets --features full -- -D warnings
+      - run: .ci/lint
       - run: RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --features full --no-deps
       - run: .ci/api
       - run: sh .ci/purity

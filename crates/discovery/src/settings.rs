@@ -3,6 +3,7 @@
 use rgroups_core::plan::{PlanProblem, StackPlan};
 use rgroups_core::protocols::gms::GmsConfig;
 use rgroups_core::protocols::transport::TransportConfig;
+use std::ops::Deref;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -112,7 +113,7 @@ pub(crate) fn ports(first: Option<u16>, range: u16) -> impl Iterator<Item = u16>
 }
 
 /// Returns the text of an optional attribute, unless it is blank.
-pub(crate) fn non_blank(value: &Option<String>) -> Option<&str> {
+pub(crate) fn non_blank(value: &Option<impl Deref<Target = str>>) -> Option<&str> {
     value.as_deref().map(str::trim).filter(|text| !text.is_empty())
 }
 

@@ -50,7 +50,7 @@ fn flood_does_not_disturb_certificates() {
     std::fs::write(&file, own.signing_key.serialize_pem() + &own.cert.pem()).expect("written");
     let keystore = format!("-DTCP.tls.keystore_path={file}");
     // The attacker sends only the ClientHello, which does not depend on the certificate.
-    let config = TcpConfig { tls_keystore_path: Some(file), ..TcpConfig::default() };
+    let config = TcpConfig { tls_keystore_path: Some(file.into()), ..TcpConfig::default() };
     let tls = TlsContext::with_certificates(&config).expect("a valid keystore");
     flood("tcp", &["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore], &tls);
 }

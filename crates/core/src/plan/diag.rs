@@ -38,3 +38,11 @@ attributes! {
         passcode: Option<Secret> = None,
     }
 }
+
+impl DiagConfig {
+    /// Returns whether `bind_interfaces` lists the interface `name`.
+    #[must_use]
+    pub fn names_interface(&self, name: &str) -> bool {
+        self.bind_interfaces.split(',').any(|listed| listed.trim() == name)
+    }
+}

@@ -42,6 +42,23 @@ impl AttrValue for Secret {
     }
 }
 
+/// The path of a file with keys or certificates. It is [masked](mask) wherever it is shown, because
+/// the content of the file may have been supplied in its place.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, derive_more::Deref, derive_more::From)]
+#[debug("{:?}", mask(_0))]
+#[deref(forward)]
+pub struct CredentialPath(String);
+
+impl AttrValue for CredentialPath {
+    const KIND: &'static str = "the path of a file";
+    fn parse(text: &str) -> Option<Self> {
+        Some(Self(text.into()))
+    }
+    fn show(&self) -> String {
+        mask(self)
+    }
+}
+
 /// The length of a cluster key in Base64, without its padding.
 const KEY_DIGITS: usize = 43;
 

@@ -7,6 +7,7 @@ use crate::settings::{non_blank, ports};
 use reqwest::{Certificate, Identity, RequestBuilder, Url, redirect};
 use rgroups_core::Endpoint;
 use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError};
+use rgroups_core::types::secret::{self, CredentialPath};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -113,12 +114,16 @@ async fn send(request: RequestBuilder) -> Result<PodList, ProviderError> {
 }
 
 fn read(path: &str) -> Result<Vec<u8>, std::io::Error> {
-    std::fs::read(path)
-        .map_err(|e| std::io::Error::new(e.kind(), format!("cannot read {path}: {e}")))
+    std::fs::read(path).map_err(|e| {
+        std::io::Error::new(e.kind(), format!("cannot read {}: {e}", secret::mask(path)))
+    })
 }
 
 /// Reads the `configured` file, or else the service account's file `name` if that exists.
-fn account_file(configured: &Option<String>, name: &str) -> std::io::Result<Option<Vec<u8>>> {
+fn account_file(
+    configured: &Option<CredentialPath>,
+    name: &str,
+) -> std::io::Result<Option<Vec<u8>>> {
     match non_blank(configured) {
         Some(path) => read(path).map(Some),
         None => match read(&format!("{SERVICE_ACCOUNT}/{name}")) {
@@ -152,5 +157,22 @@ impl DiscoveryProvider for Client {
 
     fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rgroups_core::types::attributes::Attributes;
+
+    #[test]
+    fn key_in_place_of_its_path_is_not_shown() {
+        let pem = "-----BEGIN PRIVATE KEY-----\nS3CRET\n-----END PRIVATE KEY-----";
+        let mut config = KubePingConfig::default();
+        config.set("clientKeyFile", pem).unwrap();
+        let error = read(pem).unwrap_err().to_string();
+        for text in [error, format!("{config:?}"), config.show("clientKeyFile").unwrap()] {
+            assert!(text.contains("PRIVATE KEY") && !text.contains("S3CRET"), "{text}");
+        }
     }
 }

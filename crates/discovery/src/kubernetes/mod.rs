@@ -10,6 +10,7 @@ use crate::settings::{
 };
 use rgroups_core::Protocol;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
+use rgroups_core::types::secret::CredentialPath;
 use std::time::Duration;
 
 /// The directory in which Kubernetes mounts the files of a pod's service account.
@@ -42,14 +43,14 @@ discovery_attributes! {
         api_version as "apiVersion": String = "v1".into(),
         /// The file with the bearer token, which is read at every lookup. Default: that of the
         /// pod's service account, if it exists.
-        sa_token_file as "saTokenFile": Option<String> = None,
+        sa_token_file as "saTokenFile": Option<CredentialPath> = None,
         /// The PEM file with the certificate authorities of the API server. Default: that of the
         /// pod's service account if it exists, or else the system's authorities.
-        ca_cert_file as "caCertFile": Option<String> = None,
+        ca_cert_file as "caCertFile": Option<CredentialPath> = None,
         /// The PEM file with a client certificate, which replaces the token. Default: none.
-        client_cert_file as "clientCertFile": Option<String> = None,
+        client_cert_file as "clientCertFile": Option<CredentialPath> = None,
         /// The PEM file with the unencrypted key of the client certificate. Default: none.
-        client_key_file as "clientKeyFile": Option<String> = None,
+        client_key_file as "clientKeyFile": Option<CredentialPath> = None,
         /// Maximum time to connect to the API server. In milliseconds, default 5 s.
         connect_timeout as "connectTimeout": Duration = Duration::from_secs(5),
         /// Maximum time to receive the pod list. In milliseconds, default 30 s.

@@ -83,14 +83,13 @@ impl Config {
             {
                 return Err(ConfigError::Unprotected { setting: "diag.bind_addr".into() }.into());
             }
-            let is_named = |name: &str| diag.bind_interfaces.split(',').any(|n| n.trim() == name);
             let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-            if interfaces.iter().any(|i| !i.is_loopback() && is_named(&i.name)) {
+            if interfaces.iter().any(|i| !i.is_loopback() && diag.names_interface(&i.name)) {
                 let setting = "diag.bind_interfaces".into();
                 return Err(ConfigError::Unprotected { setting }.into());
             }
         }
-        let choice = choose(requested.filter(|rules| !presets::is_default_bind_addr(rules)))?;
+        let choice = choose(requested.filter(|rules| *rules != presets::DEFAULT_BIND_ADDR))?;
         let setting = if choice.origin == BindOrigin::Default {
             match self.remote_discovery() {
                 Some(setting) => setting,

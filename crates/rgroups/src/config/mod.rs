@@ -356,7 +356,7 @@ impl Config {
                 let key = (protocol, attribute);
                 let origin = self.origins.get(&key).map_or(self.base, String::as_str).to_owned();
                 let (protocol, attribute) = key;
-                let value = source::displayable(attr.name, attributes.show(attr.name));
+                let value = attributes.show(attr.name).unwrap_or_default();
                 let doc = attr.doc.trim().to_owned();
                 all.push(Setting { protocol, attribute, value, origin, doc });
             }

@@ -1,5 +1,9 @@
 //! The built-in stacks. Each is named after the JGroups file whose values it uses.
 
+/// The `bind_addr` of JGroups' `udp.xml` and of the preset, if the user gives none.
+pub(super) const DEFAULT_BIND_ADDR: &str =
+    "match-interface:eth2,match-interface:eth0,site_local,loopback";
+
 /// The name, XML text and description of each preset.
 const PRESETS: [(&str, &str, &str); 6] = [
     ("udp.xml", include_str!("presets/udp.xml"), "UDP, with discovery by IP multicast"),
@@ -39,8 +43,13 @@ pub(super) fn text(name: &str) -> Option<(&'static str, &'static str)> {
     PRESETS.iter().find(wanted).map(|(name, text, _)| (*name, *text))
 }
 
-/// Returns whether a preset uses `rules` if the user gives no bind address.
-pub(super) fn is_default_bind_addr(rules: &str) -> bool {
-    let default = format!("RGROUPS_BIND_ADDR:{rules}}}");
-    text("udp-default").is_some_and(|(_, xml)| xml.contains(&default))
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn udp_preset_falls_back_to_the_default_bind_address() {
+        let settings =
+            crate::ConfigLoader::new().without_environment().load("udp").unwrap().explain();
+        let setting = settings.iter().find(|setting| setting.attribute == "bind_addr");
+        assert_eq!(setting.unwrap().value, super::DEFAULT_BIND_ADDR);
+    }
 }

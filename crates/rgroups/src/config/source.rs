@@ -126,12 +126,6 @@ pub(super) fn quotable(attribute: &str, value: &str) -> String {
     definition.chars().skip(attribute.chars().count() + 1).collect()
 }
 
-/// Returns the value of an attribute for display. A key may be given where its path belongs.
-pub(super) fn displayable(attribute: &str, value: Option<String>) -> String {
-    let value = value.unwrap_or_default();
-    if attribute.contains("store_") { secret::mask(&value) } else { value }
-}
-
 impl Session {
     /// Adds a source and returns its index.
     pub(super) fn add(&mut self, source: Source) -> usize {

@@ -212,7 +212,7 @@ impl Config {
             {
                 continue;
             }
-            let shown = super::source::displayable(info.name, value(config));
+            let shown = value(config).unwrap_or_default();
             let xml = if info.kind == <Vec<Endpoint> as AttrValue>::KIND {
                 bracketed(&shown)
             } else {

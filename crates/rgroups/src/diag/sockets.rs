@@ -25,7 +25,8 @@ const TCP: Token = Token(2);
 const MAX_REQUESTS_PER_SECOND: u32 = 50;
 /// Timeout for a TCP client to send its request, and again to read the response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of TCP connections that are served at once.
+/// Maximum number of TCP connections that are served at once. Further ones are refused, which keeps
+/// a flood cheap. STATE_SOCK evicts an older connection instead, because a refusal would fail a join.
 const MAX_CONNECTIONS: usize = 32;
 /// Maximum number of those connections from one IP address.
 const MAX_CONNECTIONS_PER_SOURCE: usize = 8;
@@ -307,10 +308,9 @@ fn default_group(local_ip: IpAddr) -> IpAddr {
 
 /// Returns the interfaces named in `bind_interfaces`, or else the one that has `local_ip`.
 fn selected_interfaces(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<Vec<Interface>> {
-    let names: Vec<&str> = plan.bind_interfaces.split(',').map(str::trim).collect();
     let wanted = |i: &Interface| match plan.bind_interfaces.is_empty() {
         true => i.ip() == local_ip,
-        false => names.contains(&i.name.as_str()),
+        false => plan.names_interface(&i.name),
     };
     Ok(if_addrs::get_if_addrs()?.into_iter().filter(wanted).collect())
 }

@@ -4,7 +4,7 @@ use super::cipher::{self, CipherMode, GroupKey};
 use super::membership;
 use crate::keystore::{self, Keystore};
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
-use rgroups_core::types::secret::Secret;
+use rgroups_core::types::secret::{CredentialPath, Secret};
 use rgroups_core::wire::ProtId;
 use rgroups_core::{
     Batch, Cx, Flow, Group, Message, Protocol, Query, Rejection, Replied, SendRefusal, Spec,
@@ -18,7 +18,7 @@ attributes! {
     /// Encrypts payloads with a shared key from a keystore (JGroups `SYM_ENCRYPT`).
     pub struct SymEncryptConfig for "SYM_ENCRYPT" {
         /// The PKCS#12 file with the AES key. Required.
-        keystore_name: Option<String> = None,
+        keystore_name: Option<CredentialPath> = None,
         /// The format of the keystore, for JGroups, which needs PKCS12 here. rgroups detects it from the
         /// content. Default none.
         keystore_type: Option<String> = None,

@@ -6,7 +6,7 @@ use crate::keystore::{self, Keystore};
 use bytes::Bytes;
 use regex_lite::Regex;
 use rgroups_core::plan::{PlanProblem, ProtocolFactory, StackPlan};
-use rgroups_core::types::secret::Secret;
+use rgroups_core::types::secret::{CredentialPath, Secret};
 use rgroups_core::wire::header::AuthToken;
 use rgroups_core::{Protocol, attributes};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -34,7 +34,7 @@ attributes! {
         /// For X509Token, the shared value that is encrypted with the certificate. Case is ignored.
         auth_value as "auth_token.auth_value": Option<Secret> = None,
         /// For X509Token, the JKS, PKCS#12 or PEM file with the RSA key that all members share.
-        keystore_path as "auth_token.keystore_path": Option<String> = None,
+        keystore_path as "auth_token.keystore_path": Option<CredentialPath> = None,
         /// For X509Token, the format of the keystore, for JGroups. rgroups detects it from the content.
         keystore_type as "auth_token.keystore_type": Option<String> = None,
         /// For X509Token, the password of the keystore.

@@ -173,3 +173,16 @@ impl Decoder {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_format_is_refused() {
+        let mut magic = MAGIC.to_vec();
+        assert_eq!(Decoder::default().push(&magic), Ok(()));
+        *magic.last_mut().unwrap() += 1;
+        assert!(Decoder::default().push(&magic).unwrap_err().contains("supported version"));
+    }
+}

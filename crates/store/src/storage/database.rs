@@ -290,3 +290,25 @@ impl Database {
         sync_directory(directory)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redb::backends::InMemoryBackend;
+
+    #[test]
+    fn later_format_is_refused() {
+        for (key, value) in [(FORMAT, VERSION + 1), (GENERATION + 1, 0)] {
+            let redb = builder().create_with_backend(InMemoryBackend::new()).unwrap();
+            let transaction = redb.begin_write().unwrap();
+            transaction.open_table(RECORDS).unwrap().insert(key, &encode(&value)[..]).unwrap();
+            transaction.commit().unwrap();
+
+            let loaded = Database::load(redb, Box::new(InMemoryBackend::new()), 0, None);
+            assert_eq!(
+                loaded.unwrap_err().to_string(),
+                "a later version of rgroups has written it"
+            );
+        }
+    }
+}

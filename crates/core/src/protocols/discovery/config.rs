@@ -92,7 +92,7 @@ impl DiscoveryKind {
 }
 
 impl PingConfig {
-    /// Returns the maximum number of members listed in one message: `max_members`, clamped to
+    /// Returns the maximum number of members listed in one message: the setting, clamped to
     /// between one and the number that receivers accept. With zero, no address could ever be
     /// requested, and the lookup timer would fire continuously.
     pub(super) fn max_listed(&self) -> usize {

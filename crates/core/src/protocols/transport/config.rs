@@ -9,7 +9,7 @@ use crate::types::attributes::AttrValue;
 use crate::types::attributes::ByteSize;
 use crate::types::attributes::plain_values;
 use crate::types::bind_addr::BindAddr;
-use crate::types::secret::Secret;
+use crate::types::secret::{CredentialPath, Secret};
 use crate::wire::Version;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -225,7 +225,7 @@ attributes! {
         tls_enabled as "tls.enabled": bool = false,
         /// The file with this member's private key and certificate chain: PEM, PKCS#12 or JKS. It
         /// is read again when it changes. Required with `tls.enabled`.
-        tls_keystore_path as "tls.keystore_path": Option<String> = None,
+        tls_keystore_path as "tls.keystore_path": Option<CredentialPath> = None,
         /// The password of the keystore and of its private key. PEM files have none. Default none.
         tls_keystore_password as "tls.keystore_password": Option<Secret> = None,
         /// The format of the keystore, for JGroups. rgroups detects it from the content. Default
@@ -235,7 +235,7 @@ attributes! {
         tls_keystore_alias as "tls.keystore_alias": Option<String> = None,
         /// The file with the trusted certificates, of authorities or of members: PEM, PKCS#12 or
         /// JKS. It is read again when it changes. Default none: the keystore.
-        tls_truststore_path as "tls.truststore_path": Option<String> = None,
+        tls_truststore_path as "tls.truststore_path": Option<CredentialPath> = None,
         /// The password of the truststore. Default none.
         tls_truststore_password as "tls.truststore_password": Option<Secret> = None,
         /// The format of the truststore, for JGroups. rgroups detects it from the content. Default
