@@ -52,6 +52,8 @@ mod web;
 use args::{Cli, Command, Global, LogFormat};
 use failure::Failure;
 use std::process::ExitCode;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 /// Runs the `rgroups` command.
 pub fn main() -> ExitCode {
@@ -67,7 +69,8 @@ pub fn execute(
     command: impl FnOnce() -> Result<u8, Failure>,
 ) -> ExitCode {
     global.color.apply();
-    start_log(global.log.as_deref().unwrap_or(default_log), global.log_format);
+    let default_log = default_log.parse().expect("the default filter is valid");
+    start_log(global.log.clone().unwrap_or(default_log), global.log_format);
     match command() {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
@@ -189,14 +192,16 @@ fn default_log(command: &Command) -> &'static str {
     }
 }
 
-fn start_log(filter: &str, format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::new(filter);
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+fn start_log(filter: Targets, format: LogFormat) {
+    let registry = tracing_subscriber::registry().with(filter);
+    let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     match format {
-        LogFormat::Text => log.with_ansi(false).without_time().with_target(false).init(),
+        LogFormat::Text => {
+            registry.with(log.with_ansi(false).without_time().with_target(false)).init()
+        }
         LogFormat::Json => {
             output::log_diagnostics();
-            log.json().flatten_event(true).init();
+            registry.with(log.json().flatten_event(true)).init();
         }
     }
 }

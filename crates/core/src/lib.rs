@@ -45,6 +45,7 @@ pub use types::send::SendRefusal;
 pub use types::suspicion::{Evidence, Suspicion};
 pub use types::time::Time;
 pub use types::token::{Consumed, Disposition, OpId, Pool, Receipt, SendToken, Withdrawal};
+pub use types::vec_map::VecMap;
 pub use types::view::{View, ViewId};
 pub use types::view_change::{PeerChange, ViewChange};
 pub use wire::envelope::SyncLevel;

@@ -58,7 +58,7 @@ pub struct Global {
     pub(crate) color: Color,
     /// Filter for log output on standard error, e.g. `info` or `rgroups=debug`.
     #[arg(long, global = true, help_heading = OUTPUT, env = "RGROUPS_LOG", value_name = "FILTER")]
-    pub(crate) log: Option<String>,
+    pub(crate) log: Option<tracing_subscriber::filter::Targets>,
     /// Format of the log on standard error; json is one object per line, with a timestamp.
     #[arg(long, global = true, help_heading = OUTPUT)]
     #[arg(value_enum, default_value_t = LogFormat::Text)]

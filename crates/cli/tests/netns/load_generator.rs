@@ -36,7 +36,7 @@ type SharedStats = Arc<Mutex<BTreeMap<Address, (String, SenderStats)>>>;
 pub(crate) fn run_if_requested() {
     let Ok(args) = std::env::var(MEMBER_ENV) else { return };
     tracing_subscriber::fmt()
-        .with_env_filter("warn")
+        .with_max_level(tracing::Level::WARN)
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .init();

@@ -4,9 +4,9 @@
 
 use super::out::Out;
 use super::{Closing, Port, RawEvent, RawOp, eviction_candidate};
+use crate::VecMap;
 use crate::stack::net::{ConnId, StreamEvent, StreamOp};
 use crate::wire::ProtId;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::IpAddr;
@@ -23,7 +23,7 @@ const MAX_ACCEPTED: usize = 64;
 pub(super) struct BareStreams {
     /// The protocol id of the layer.
     pub(super) owner: ProtId,
-    conns: BTreeMap<ConnId, State>,
+    conns: VecMap<ConnId, State>,
     /// The id of the next outgoing connection, or `None` after the shutdown.
     next_conn: Option<u64>,
 }
@@ -40,7 +40,7 @@ enum State {
 impl BareStreams {
     /// `index` is the position among the listeners of layers, which selects the range of ids.
     pub(super) fn new(owner: ProtId, index: usize) -> Self {
-        Self { owner, conns: BTreeMap::new(), next_conn: Some(((index as u64) << 48) + 1) }
+        Self { owner, conns: VecMap::new(), next_conn: Some(((index as u64) << 48) + 1) }
     }
 
     pub(super) fn owns_conn(&self, conn: ConnId) -> bool {

@@ -22,8 +22,7 @@ use crate::stack::net::{ConnId, without_scope as key};
 use crate::stack::timers::{TimerKey, Timers};
 use crate::wire::tcp::{Handshake, StreamDecoder, StreamItem};
 use crate::wire::{Encode, IpAddress};
-use crate::{DropReason, Time};
-use alloc::collections::BTreeMap;
+use crate::{DropReason, Time, VecMap};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -43,14 +42,14 @@ pub(super) struct Links {
     config: LinkConfig,
     /// The idle time after which a connection is closed.
     idle: Option<Duration>,
-    peers: BTreeMap<SocketAddr, Peer>,
+    peers: VecMap<SocketAddr, Peer>,
     /// The peer of each connection. In [`State::AwaitingPeerConnect`], the id of the rejected connection
     /// stays here as the key of the timer.
-    conns: BTreeMap<ConnId, SocketAddr>,
+    conns: VecMap<ConnId, SocketAddr>,
     /// Incoming connections whose handshake is not complete.
-    unidentified: BTreeMap<ConnId, Unidentified>,
+    unidentified: VecMap<ConnId, Unidentified>,
     /// Incoming connections that are not known to belong to a member of the view.
-    non_members: BTreeMap<ConnId, NonMember>,
+    non_members: VecMap<ConnId, NonMember>,
     /// At most one timer per connection, keyed by its id.
     timers: Timers,
     /// The id of the next outgoing connection.
@@ -79,10 +78,10 @@ impl Links {
             handshake: Handshake { version: config.wire.version, peer }.to_bytes(),
             config,
             idle,
-            peers: BTreeMap::new(),
-            conns: BTreeMap::new(),
-            unidentified: BTreeMap::new(),
-            non_members: BTreeMap::new(),
+            peers: VecMap::new(),
+            conns: VecMap::new(),
+            unidentified: VecMap::new(),
+            non_members: VecMap::new(),
             timers: Timers::default(),
             next_conn: first,
             accepted_count: 0,

@@ -6,8 +6,8 @@
 
 use super::{Node, RawEvent, TransportIo};
 use crate::stack::net::{ConnId, without_scope};
-use crate::{Duration, Group, Rejection, Time, Uuid, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Duration, Group, Rejection, Time, Uuid, VecMap, ViewId};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -39,7 +39,7 @@ impl Budget {
 /// Returns the index of the first entry whose source has the highest total cost, or `None` if there
 /// are no entries.
 pub fn eviction_candidate(entries: impl IntoIterator<Item = (IpAddr, usize)>) -> Option<usize> {
-    let mut sources = BTreeMap::new();
+    let mut sources = VecMap::new();
     for (index, (source, cost)) in entries.into_iter().enumerate() {
         let (total, _) = sources.entry(source).or_insert((0, Reverse(index)));
         *total += cost;

@@ -15,8 +15,7 @@ use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::sequencer::MAX_WAITING_BYTES;
 use crate::stack::query::SendCapacity;
-use crate::{Pool, Query, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Pool, Query, Uuid, VecMap};
 
 /// The window of a queue without flow control, in bytes per turn.
 const UNLIMITED: u64 = 8_000_000;
@@ -86,7 +85,7 @@ pub struct WindowUpdate {
 #[derive(Debug, Default)]
 pub struct SendWindows {
     multicast: Window,
-    unicast: BTreeMap<Uuid, Window>,
+    unicast: VecMap<Uuid, Window>,
     /// The `min_credits` of MFC and UFC. Receivers grant no credit while a sender has more.
     multicast_min_credits: Option<u64>,
     unicast_min_credits: Option<u64>,

@@ -7,12 +7,12 @@ use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
 use super::{Port, RawEvent};
-use crate::Time;
 use crate::stack::net::Listener;
 use crate::stack::net::{ConnId, NetEvent, StreamEvent, StreamOp, without_scope};
 use crate::wire::ProtId;
 use crate::wire::tcp::encode_frame_length;
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Time, VecMap};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::net::SocketAddr;
@@ -25,9 +25,9 @@ pub(super) struct Streams {
     pub(super) links: Links,
     /// The ports on which a member's listener for this layer may be. `None` allows any port.
     pub(super) listener: Option<Listener>,
-    users: BTreeMap<SocketAddr, Users>,
+    users: VecMap<SocketAddr, Users>,
     /// The peer of each handle.
-    handles: BTreeMap<ConnId, SocketAddr>,
+    handles: VecMap<ConnId, SocketAddr>,
     /// Events for the layer, in order.
     events: VecDeque<NetEvent>,
 }
@@ -54,8 +54,8 @@ impl Streams {
             owner,
             links: Links::new(Port::Layer(owner), local_addr, config).with_id_range(index as u64),
             listener: None,
-            users: BTreeMap::new(),
-            handles: BTreeMap::new(),
+            users: VecMap::new(),
+            handles: VecMap::new(),
             events: VecDeque::new(),
         }
     }

@@ -15,8 +15,7 @@
 use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
 use crate::wire::envelope::LastOrdered;
-use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -196,7 +195,7 @@ pub enum Query<'a> {
         /// The sequencer, and the seqno up to which its stream has reached the asking layer.
         ordered_up_to: Option<(Uuid, i64)>,
         /// Receives the result.
-        reply: &'a Reply<BTreeMap<Uuid, i64>>,
+        reply: &'a Reply<VecMap<Uuid, i64>>,
     },
     /// Whether a multicast was delivered out of order, ahead of an earlier one of its sender
     /// (reliable multicast, total order). The digest cannot express this, so state transfer

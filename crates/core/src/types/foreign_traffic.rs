@@ -5,8 +5,7 @@
 
 use super::rejection::Rejection;
 use crate::wire::{Address, Context, DecodeError, Frame, ProtId, Version};
-use crate::{Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Time, Uuid, VecMap};
 use alloc::string::String;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -50,22 +49,22 @@ pub struct ForeignTraffic {
 pub struct ForeignTrafficLog {
     /// Other clusters, keyed by the first [`ForeignTrafficLog::MAX_NAME`] bytes of the name as
     /// received.
-    pub clusters: BTreeMap<Bytes, ForeignTraffic>,
+    pub clusters: VecMap<Bytes, ForeignTraffic>,
     /// Other wire versions, whether or not their packets could be decoded.
-    pub versions: BTreeMap<Version, ForeignTraffic>,
+    pub versions: VecMap<Version, ForeignTraffic>,
     /// Senders that are not in the view.
-    pub non_member_senders: BTreeMap<Uuid, ForeignTraffic>,
+    pub non_member_senders: VecMap<Uuid, ForeignTraffic>,
     /// Destinations whose physical address was unknown when a message was to be sent.
-    pub unresolved: BTreeMap<Uuid, ForeignTraffic>,
+    pub unresolved: VecMap<Uuid, ForeignTraffic>,
     /// Protocols that the stack lacks, and whose messages were dropped.
-    pub absent_protocols: BTreeMap<ProtId, ForeignTraffic>,
+    pub absent_protocols: VecMap<ProtId, ForeignTraffic>,
     /// Groups of the same cluster that were not merged, keyed by the first
     /// [`ForeignTrafficLog::MAX_DIFFERENCE`] characters of the difference between the stacks.
-    pub incompatible_groups: BTreeMap<String, ForeignTraffic>,
+    pub incompatible_groups: VecMap<String, ForeignTraffic>,
     /// Bytes that are not a packet of any version, with the last decode error.
     pub garbage: Option<(DecodeError, ForeignTraffic)>,
     /// Traffic that security or a resource limit rejected, with a description of the last case.
-    pub rejected: BTreeMap<Rejection, (String, ForeignTraffic)>,
+    pub rejected: VecMap<Rejection, (String, ForeignTraffic)>,
     /// The number of occurrences that were not recorded because a map was full.
     pub overflow: u64,
     /// The time of the latest record.
@@ -167,7 +166,7 @@ impl ForeignTraffic {
 
 /// Records one occurrence. Returns 1 if the map is full and lacks the key, otherwise 0.
 fn add<K: Ord>(
-    list: &mut BTreeMap<K, ForeignTraffic>,
+    list: &mut VecMap<K, ForeignTraffic>,
     key: K,
     now: Time,
     from: Option<SocketAddr>,

@@ -4,8 +4,7 @@
 //! next layer runs, so the state never changes during a call.
 
 use crate::types::extension::Extension;
-use crate::{Uuid, View, ViewChange};
-use alloc::collections::BTreeMap;
+use crate::{Uuid, VecMap, View, ViewChange};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -53,7 +52,7 @@ pub struct Group {
     /// packet on the path to every member, in bytes. Written by the transport.
     pub packet_payload: usize,
     /// The position of each member in the installed view.
-    ranks: BTreeMap<Uuid, usize>,
+    ranks: VecMap<Uuid, usize>,
 }
 
 /// The properties of a member's UDP sockets, as far as the driver knows them.
@@ -93,7 +92,7 @@ impl Group {
             socket: SocketLimits::default(),
             listeners: Vec::new(),
             packet_payload: usize::MAX,
-            ranks: BTreeMap::new(),
+            ranks: VecMap::new(),
         }
     }
 
@@ -188,7 +187,7 @@ pub enum GroupChange {
 /// [`AddressBook::MAX_NON_MEMBERS`] non-members.
 #[derive(Debug, Default)]
 pub struct AddressBook {
-    entries: BTreeMap<Uuid, Entry>,
+    entries: VecMap<Uuid, Entry>,
     /// The number of entries of non-members.
     non_members: usize,
     /// The number of updates so far, which orders the entries by recency.
@@ -256,7 +255,7 @@ impl AddressBook {
         self.evict();
     }
 
-    fn retain_for(&mut self, members: &BTreeMap<Uuid, usize>, local: Uuid) {
+    fn retain_for(&mut self, members: &VecMap<Uuid, usize>, local: Uuid) {
         for (m, e) in &mut self.entries {
             let is_member = *m == local || members.contains_key(m);
             if e.member && !is_member {
@@ -304,7 +303,7 @@ mod tests {
         let known = |b: &AddressBook, n| b.physical(id(n)).is_some();
         let mut book = AddressBook::default();
         (0..AddressBook::MAX_NON_MEMBERS).for_each(|n| book.learn(id(n), None, at, false));
-        book.retain_for(&BTreeMap::from([(id(0), 0), (id(1), 1)]), id(0));
+        book.retain_for(&VecMap::from([(id(0), 0), (id(1), 1)]), id(0));
         let next = AddressBook::MAX_NON_MEMBERS;
         for n in next..next + 2 {
             book.learn(id(n), None, at, false);
@@ -314,7 +313,7 @@ mod tests {
         book.learn(id(next + 2), None, at, false);
         assert!(known(&book, 0) && known(&book, 1) && !known(&book, 2) && known(&book, 3));
         // A former member becomes the most recent non-member.
-        book.retain_for(&BTreeMap::from([(id(0), 0)]), id(0));
+        book.retain_for(&VecMap::from([(id(0), 0)]), id(0));
         assert!(known(&book, 0) && known(&book, 1) && !known(&book, 3));
         book.expire();
         assert!(known(&book, 4), "an entry lasts for a whole interval");

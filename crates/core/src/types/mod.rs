@@ -26,5 +26,6 @@ pub mod suspensions;
 pub mod suspicion;
 pub mod time;
 pub mod token;
+pub mod vec_map;
 pub mod view;
 pub mod view_change;

@@ -9,9 +9,8 @@
 
 use super::capabilities::capabilities;
 use super::extension::Extension;
-use crate::Uuid;
 use crate::wire::ProtId;
-use alloc::collections::BTreeMap;
+use crate::{Uuid, VecMap};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -101,7 +100,7 @@ pub(crate) fn difference<'a>(
         ));
     }
     let (ours, theirs) = reference.map(|r| (protocols(member), protocols(r))).unwrap_or_default();
-    let only_in = |a: &BTreeMap<i16, &str>, b: &BTreeMap<i16, &str>| {
+    let only_in = |a: &VecMap<i16, &str>, b: &VecMap<i16, &str>| {
         let names = a.iter().filter(|(id, _)| !b.contains_key(id)).map(|(_, name)| name);
         names.map(|name| name.escape_debug().collect()).collect::<Vec<String>>().join(", ")
     };
@@ -121,7 +120,7 @@ fn cluster((_, extension): Member<'_>) -> Option<&str> {
 }
 
 /// Returns the names of the protocols in the signature of a member, by protocol id.
-fn protocols((uuid, extension): Member<'_>) -> BTreeMap<i16, &str> {
+fn protocols((uuid, extension): Member<'_>) -> VecMap<i16, &str> {
     let built_in = BUILT_IN.iter().filter_map(|(id, bit)| match *id {
         id if capabilities(uuid) & bit != 0 => Some(id),
         ProtId::NAKACK4 => Some(ProtId::NAKACK2),

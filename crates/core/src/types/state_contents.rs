@@ -6,8 +6,7 @@
 //! that did reach the application.
 
 use crate::wire::envelope::StateContents;
-use crate::{Digest, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Digest, Uuid, VecMap, View};
 use alloc::vec::Vec;
 
 /// The maximum number of senders that are remembered after they have left the view.
@@ -19,7 +18,7 @@ const MAX_EXTRA_GAPS: usize = 32;
 /// The multicasts that a state contains, by sender and sequence number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    streams: BTreeMap<Uuid, Stream>,
+    streams: VecMap<Uuid, Stream>,
 }
 
 /// How a multicast relates to a state.

@@ -1,7 +1,6 @@
 //! Suspensions of the stability protocol, during which no message becomes stable.
 
-use crate::{Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Time, Uuid, VecMap};
 
 /// A reason to suspend stability: a member may still need messages that their senders would
 /// otherwise purge.
@@ -20,7 +19,7 @@ pub enum Suspension {
 /// Each one ends independently. For example, a fully acknowledged view must not end the suspension
 /// of a merge whose digests are still in flight.
 #[derive(Debug, Default)]
-pub(crate) struct Suspensions(BTreeMap<Suspension, Time>);
+pub(crate) struct Suspensions(VecMap<Suspension, Time>);
 
 impl Suspensions {
     /// Begins a suspension, or moves its deadline. It expires at `until` unless it is ended

@@ -2,8 +2,7 @@
 
 use crate::types::extension::Extension;
 use crate::wire::envelope::ViewRef;
-use crate::{Uuid, wire};
-use alloc::collections::BTreeMap;
+use crate::{Uuid, VecMap, wire};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -32,7 +31,7 @@ pub struct View {
     /// The views that were merged; empty unless this is a merge view (JGroups `MergeView`).
     pub subgroups: Arc<[View]>,
     /// The extensions of the members that have one. Empty in the views of `subgroups`.
-    pub extensions: Arc<BTreeMap<Uuid, Extension>>,
+    pub extensions: Arc<VecMap<Uuid, Extension>>,
     /// The [origin](View::origin) of a view without subgroups.
     pub descends_from: Option<ViewId>,
 }

@@ -7,12 +7,12 @@ use super::source::{Attribute, Element, Session, SourceFormat, Span, Text, quota
 use super::{bind_rule, ignored_attributes, names, nested, property, units};
 use super::{cross, files, initial_hosts, order};
 use crate::types::config_report::Severity;
-use rgroups_core::Endpoint;
 use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, Registry, StackPlan};
 use rgroups_core::protocols::discovery::TcpPingConfig;
 use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
-use std::collections::{BTreeMap, BTreeSet};
+use rgroups_core::{Endpoint, VecMap};
+use std::collections::BTreeSet;
 
 /// JGroups defaults that differ from those of rgroups, as (protocol, attribute, value). A file that
 /// omits one of these attributes gets the JGroups default, so that it means the same in both
@@ -54,11 +54,11 @@ const SYSTEM_PROPERTIES: &[(&str, &str, &str)] = &[
 pub(super) struct Assembly {
     pub(super) plan: StackPlan,
     /// The origin of each value, by protocol and attribute.
-    pub(super) origins: BTreeMap<(String, String), String>,
+    pub(super) origins: VecMap<(String, String), String>,
     /// The location of each protocol, in file order.
     pub(super) protocol_spans: Vec<(&'static str, Span)>,
     /// The location of each explicitly set value.
-    pub(super) value_spans: BTreeMap<(&'static str, String), Span>,
+    pub(super) value_spans: VecMap<(&'static str, String), Span>,
     /// Whether a protocol that the file requires is missing from the plan because of an earlier
     /// error.
     pub(super) incomplete: bool,

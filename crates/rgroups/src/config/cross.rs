@@ -5,17 +5,16 @@ use super::assemble::Assembly;
 use super::order;
 use super::source::{Session, Span};
 use crate::types::config_report::{Diagnostic, Severity};
-use rgroups_core::Facility;
 use rgroups_core::plan::{PlanProblem, ProtocolConfig, Setting};
 use rgroups_core::wire::Version;
-use std::collections::BTreeMap;
+use rgroups_core::{Facility, VecMap};
 
 /// Validates the whole stack.
 pub(super) fn check(session: &mut Session, assembly: &Assembly) {
     super::security::check(session, assembly);
     check_handshake_acks(session, assembly);
     let problems = assembly.plan.validate();
-    let mut missing: BTreeMap<Facility, Vec<(&'static str, bool)>> = BTreeMap::new();
+    let mut missing: VecMap<Facility, Vec<(&'static str, bool)>> = VecMap::new();
     for problem in &problems {
         if let PlanProblem::Missing { protocol, service, below } = problem {
             missing.entry(*service).or_default().push((protocol, *below));

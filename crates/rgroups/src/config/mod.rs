@@ -48,7 +48,7 @@ use crate::net::{External, NetPlan, TransportPlan, bind};
 use crate::types::error::{ConfigError, ConnectError};
 use crate::{ConfigReport, Severity};
 use exposure::Exposure;
-use rgroups_core::Endpoint;
+use rgroups_core::{Endpoint, VecMap};
 
 use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
@@ -57,7 +57,6 @@ use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::protocols::transport::{TransportConfig, UdpConfig};
 use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -73,7 +72,7 @@ use std::time::Duration;
 pub struct Config {
     plan: StackPlan,
     /// The origin of each overridden value, by protocol and attribute.
-    origins: BTreeMap<(String, String), String>,
+    origins: VecMap<(String, String), String>,
     /// The origin of all other values: `preset` or `default`.
     base: &'static str,
     report: Arc<ConfigReport>,
@@ -137,7 +136,7 @@ impl Config {
     fn empty(base: &'static str) -> Self {
         Self {
             plan: StackPlan::default(),
-            origins: BTreeMap::new(),
+            origins: VecMap::new(),
             base,
             report: Arc::default(),
             keyring: None,

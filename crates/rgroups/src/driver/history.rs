@@ -1,8 +1,8 @@
 //! A member's recent views, with the reason for each removal.
 
 use crate::{Address, Removal, View, ViewChange};
-use rgroups_core::Time;
-use std::collections::{BTreeMap, VecDeque};
+use rgroups_core::{Time, VecMap};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The number of view changes that are kept.
@@ -17,7 +17,7 @@ pub(super) struct History {
     view: Option<View>,
     changes: VecDeque<ViewChange>,
     /// The reasons for removals that no view has carried out yet.
-    announced: BTreeMap<Address, (Removal, Time)>,
+    announced: VecMap<Address, (Removal, Time)>,
 }
 
 /// Returns whether this member knows of a fault behind the change.

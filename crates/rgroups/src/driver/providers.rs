@@ -6,11 +6,11 @@
 use super::shared::Shared;
 use crate::discovery::Worker;
 use crate::log::log;
-use rgroups_core::Time;
 use rgroups_core::node::RawEvent;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::provider::ProviderRequest;
 use rgroups_core::wire::ProtId;
+use rgroups_core::{Time, VecMap};
 use std::collections::BTreeMap;
 use std::io;
 use std::task::Waker;
@@ -22,7 +22,7 @@ const REPEAT_WARNING: Duration = Duration::from_secs(60);
 /// The providers of one member, by protocol id.
 #[derive(Debug, Default)]
 pub(crate) struct Providers {
-    workers: BTreeMap<ProtId, Worker>,
+    workers: VecMap<ProtId, Worker>,
     /// When each recent error was logged.
     logged: BTreeMap<String, Time>,
 }

@@ -8,8 +8,8 @@ use crate::types::member_report::{Directions, MemberReport, NotReady, PeerReport
 use crate::{Address, Credit, Inspection, Removal, View, ViewChange};
 use rgroups_core::node::Node;
 use rgroups_core::protocols::gms::Departing;
-use rgroups_core::{Evidence, Suspicion, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use rgroups_core::{Evidence, Suspicion, Time, VecMap};
+use std::collections::BTreeSet;
 
 const MAX_PEERS: usize = 256;
 const MAX_TOPICS: usize = 32;
@@ -143,8 +143,8 @@ fn peers(node: &Node, inspection: &Inspection) -> Vec<PeerReport> {
     let capacities = unicast.chain([None]).filter_map(|dest| node.send_capacity(dest));
     blocking.extend(capacities.filter(|c| !c.immediate).flat_map(|c| c.limited_by).map(Address));
 
-    let credits: BTreeMap<_, _> = multicast_credits.iter().map(|a| (a.peer, a.balance)).collect();
-    let mut undelivered = BTreeMap::<Address, u64>::new();
+    let credits: VecMap<_, _> = multicast_credits.iter().map(|a| (a.peer, a.balance)).collect();
+    let mut undelivered = VecMap::<Address, u64>::new();
     for window in windows.iter().filter(|w| w.kind != "unicast send") {
         let gap = window.received.saturating_sub(window.delivered).max(0) as u64;
         let total = undelivered.entry(window.peer).or_default();

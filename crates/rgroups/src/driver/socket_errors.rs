@@ -3,8 +3,7 @@
 use super::shared::Shared;
 use crate::log::log;
 use crate::net::SocketError;
-use rgroups_core::Time;
-use std::collections::BTreeMap;
+use rgroups_core::{Time, VecMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The recent errors, by operation.
 #[derive(Debug, Default)]
-pub(super) struct SocketErrors(BTreeMap<&'static str, Occurrences>);
+pub(super) struct SocketErrors(VecMap<&'static str, Occurrences>);
 
 #[derive(Debug)]
 struct Occurrences {

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use rgroups_core::Rejection;
 use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
 use rgroups_core::wire::{Context, ProtId, Version};
-use rgroups_core::{Time, Uuid};
-use std::collections::BTreeMap;
+use rgroups_core::{Time, Uuid, VecMap};
 use std::time::Duration;
 
 /// Minimum interval between two warnings for the same cause.
@@ -25,7 +24,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The rate-limiting state of each cause. Its size is bounded by that of the [`ForeignTrafficLog`].
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
-    trackers: BTreeMap<Cause, Tracker>,
+    trackers: VecMap<Cause, Tracker>,
     /// The wire format of this member.
     wire: Context,
 }

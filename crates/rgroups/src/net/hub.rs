@@ -7,8 +7,9 @@ use super::NetCounters;
 use super::faults::Faults;
 use bytes::Bytes;
 use mio::Waker;
+use rgroups_core::VecMap;
 use rgroups_core::node::{DatagramDest, RawEvent};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -31,7 +32,7 @@ fn hubs() -> MutexGuard<'static, Hubs> {
 #[derive(Debug, Default)]
 struct Hub {
     /// The receive queue of each member, by virtual port number.
-    ports: RwLock<BTreeMap<u16, Arc<Mailbox>>>,
+    ports: RwLock<VecMap<u16, Arc<Mailbox>>>,
 }
 
 #[derive(Debug)]

@@ -4,9 +4,8 @@
 use crate::Leader;
 use crate::types::error::ObserveError;
 use crate::{Address, Channel, ChannelBuilder, ConnectError, MemberReport, View};
-use rgroups_core::Uuid;
 use rgroups_core::protocols::observer::{Observation, Observe};
-use std::collections::BTreeMap;
+use rgroups_core::{Uuid, VecMap};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -156,9 +155,9 @@ pub struct ObservedView {
     view: View,
     /// The view with the stack signatures of its members.
     signed: rgroups_core::View,
-    names: BTreeMap<Uuid, Arc<str>>,
-    addresses: BTreeMap<Uuid, SocketAddr>,
-    respondents: BTreeMap<Address, Option<MemberReport>>,
+    names: VecMap<Uuid, Arc<str>>,
+    addresses: VecMap<Uuid, SocketAddr>,
+    respondents: VecMap<Address, Option<MemberReport>>,
 }
 
 impl ObservedView {

@@ -1,13 +1,13 @@
 //! The disk of a simulated host.
 
-use std::collections::BTreeMap;
+use rgroups_core::VecMap;
 use std::path::{Path, PathBuf};
 
 use rgroups_store::SimulatedDisk;
 
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    directories: BTreeMap<PathBuf, SimulatedDisk>,
+    directories: VecMap<PathBuf, SimulatedDisk>,
     faults: Faults,
 }
 

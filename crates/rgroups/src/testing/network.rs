@@ -8,7 +8,7 @@ use std::task::{Wake, Waker};
 
 use bytes::Bytes;
 use rgroups_core::node::{DatagramDest, RawEvent};
-use rgroups_core::{Rng, Time};
+use rgroups_core::{Rng, Time, VecMap};
 use rgroups_sim::network::{self as model, Link};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ pub(super) struct State {
     pub(super) links: model::Network,
     pub(super) rng: Rng,
     pub(super) hosts: usize,
-    mailboxes: BTreeMap<SocketAddr, Mailbox>,
+    mailboxes: VecMap<SocketAddr, Mailbox>,
     opened_ports: u32,
     /// Numbers the datagrams, which orders those that arrive at the same time.
     sequence: u64,
@@ -72,7 +72,7 @@ impl Network {
             links: model::Network::new(Link::lan()),
             rng: Rng::new(seed),
             hosts: 0,
-            mailboxes: BTreeMap::new(),
+            mailboxes: VecMap::new(),
             opened_ports: 0,
             sequence: 0,
         };

@@ -2,7 +2,8 @@
 //!
 //! Errors outlive their channel and hold only addresses, so the cache belongs to the process.
 
-use std::collections::{BTreeMap, VecDeque};
+use rgroups_core::VecMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,12 +13,12 @@ use crate::Address;
 const CAPACITY: usize = 4_096;
 
 struct Cache {
-    names: BTreeMap<Address, Arc<str>>,
+    names: VecMap<Address, Arc<str>>,
     /// The keys of `names`, oldest first.
     order: VecDeque<Address>,
 }
 
-static CACHE: Mutex<Cache> = Mutex::new(Cache { names: BTreeMap::new(), order: VecDeque::new() });
+static CACHE: Mutex<Cache> = Mutex::new(Cache { names: VecMap::new(), order: VecDeque::new() });
 
 pub(crate) fn remember(member: Address, name: &Arc<str>) {
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);

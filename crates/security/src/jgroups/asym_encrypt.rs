@@ -15,9 +15,9 @@ use rgroups_core::wire::header::{EncryptHeader, EncryptKind, GmsKind};
 use rgroups_core::wire::{self, Body, Decode as _, Header, MergeId, ProtId, ViewDigest, ViewKind};
 use rgroups_core::{
     Batch, Cx, Dir, Event, Flow, FlushEvent, Group, MembershipEvent, Message, Protocol, Query,
-    Rejection, Replied, SendRefusal, Spec, Uuid, attributes,
+    Rejection, Replied, SendRefusal, Spec, Uuid, VecMap, attributes,
 };
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use zeroize::Zeroizing;
 
 const NAME: &str = "ASYM_ENCRYPT";
@@ -98,7 +98,7 @@ struct AsymEncrypt {
     key_pair: Option<KeyPair>,
     /// The group keys, the current one last.
     keys: VecDeque<GroupKey>,
-    public_keys: BTreeMap<Uuid, MemberKey>,
+    public_keys: VecMap<Uuid, MemberKey>,
     /// The number and the members of the newest view that was installed or announced.
     view: Option<(u64, Vec<Uuid>)>,
     /// Whether a view since the last new key calls for another one.

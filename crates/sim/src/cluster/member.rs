@@ -9,7 +9,7 @@ use crate::connections::Incarnation;
 use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
 use rgroups_core::node::{Node, RawEvent};
-use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
+use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid, VecMap};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A host, with the settings that persist across its incarnations.
@@ -155,7 +155,7 @@ impl Process {
 
     /// Returns the unconsumed bytes by sender.
     pub(super) fn unread_bytes(&self) -> Vec<(Uuid, u64)> {
-        let mut by_sender: BTreeMap<Uuid, u64> = BTreeMap::new();
+        let mut by_sender: VecMap<Uuid, u64> = VecMap::new();
         // Chunks of a state transfer are left out, because they are limited and checked separately
         // from messages (by `STATE.window`).
         for u in self.unread.iter().filter(|u| u.chunk.is_none()) {

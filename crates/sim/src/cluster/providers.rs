@@ -5,15 +5,15 @@
 use super::{Cluster, SimEvent};
 use crate::connections::Incarnation;
 use crate::discovery;
+use rgroups_core::VecMap;
 use rgroups_core::node::RawEvent;
 use rgroups_core::stack::provider::{DiscoveryProvider, ProviderRequest};
 use rgroups_core::wire::ProtId;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// The providers of one process, by protocol id.
 #[derive(Default)]
-pub(super) struct Providers(pub(super) BTreeMap<ProtId, Box<dyn DiscoveryProvider>>);
+pub(super) struct Providers(pub(super) VecMap<ProtId, Box<dyn DiscoveryProvider>>);
 
 impl fmt::Debug for Providers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

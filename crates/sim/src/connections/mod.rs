@@ -15,7 +15,7 @@ use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::node::{Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
-use rgroups_core::{Duration, Rng, Time, node};
+use rgroups_core::{Duration, Rng, Time, VecMap, node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use stream::{Closing, End, Segment, Stream};
@@ -168,13 +168,13 @@ pub struct Streams {
     streams: BTreeMap<u64, Stream>,
     /// Maps each process's connection id to the stream id and the end that the process holds.
     ends: BTreeMap<(Incarnation, ConnId), (u64, End)>,
-    listeners: BTreeMap<SocketAddr, Listener>,
-    hosts: BTreeMap<IpAddr, Host>,
+    listeners: VecMap<SocketAddr, Listener>,
+    hosts: VecMap<IpAddr, Host>,
     powered_off: BTreeSet<Host>,
     /// The hosts that have a proxy.
-    pub(crate) proxies: BTreeMap<Host, Proxy>,
+    pub(crate) proxies: VecMap<Host, Proxy>,
     /// The hosts whose paths silently drop segments above a size, in bytes.
-    pub(crate) segment_limits: BTreeMap<Host, usize>,
+    pub(crate) segment_limits: VecMap<Host, usize>,
     next_stream: u64,
     next_accepted: u64,
 }
@@ -195,11 +195,11 @@ impl Streams {
             kernel,
             streams: BTreeMap::new(),
             ends: BTreeMap::new(),
-            listeners: BTreeMap::new(),
-            hosts: BTreeMap::new(),
+            listeners: VecMap::new(),
+            hosts: VecMap::new(),
             powered_off: BTreeSet::new(),
-            proxies: BTreeMap::new(),
-            segment_limits: BTreeMap::new(),
+            proxies: VecMap::new(),
+            segment_limits: VecMap::new(),
             next_stream: 0,
             next_accepted: 0,
         }

@@ -1,7 +1,7 @@
 //! Counts pairs of membership changes that occurred in sequence or concurrently.
 
 use crate::history::{EventKind, History};
-use rgroups_core::{Duration, Time, Trace};
+use rgroups_core::{Duration, Time, Trace, VecMap};
 use std::collections::BTreeMap;
 use strum::{IntoStaticStr, VariantArray};
 
@@ -88,7 +88,7 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<(Change, Change, Order), 
 }
 
 fn changes(h: &History) -> Vec<(Time, Change)> {
-    let mut last_coordinator = BTreeMap::new();
+    let mut last_coordinator = VecMap::new();
     let mut changes = Vec::new();
     for f in &h.entries {
         let change = match &f.event {

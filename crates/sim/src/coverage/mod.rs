@@ -12,6 +12,7 @@ pub use waits::Wait;
 use crate::history::History;
 use crate::message_counter::label;
 use bytes::Bytes;
+use rgroups_core::VecMap;
 use rgroups_core::wire::Frame;
 use std::collections::BTreeMap;
 use strum::{IntoStaticStr, VariantArray};
@@ -68,7 +69,7 @@ const KINDS: &str = "FD_ALL3 HEARTBEAT, FRAG2 FRAG, GMS GET_DIGEST_REQ, GMS GET_
 /// The coverage counters of one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
-    messages: BTreeMap<String, BTreeMap<MessageFault, u64>>,
+    messages: BTreeMap<String, VecMap<MessageFault, u64>>,
     waits: BTreeMap<Wait, u64>,
     changes: BTreeMap<(Change, Change, Order), u64>,
 }
@@ -112,7 +113,7 @@ impl Coverage {
         let mut kinds: Vec<String> = listed.chain(self.messages.keys().cloned()).collect();
         kinds.sort();
         kinds.dedup();
-        let none = BTreeMap::new();
+        let none = VecMap::new();
         let counts = |kind: &str| {
             let faults = self.messages.get(kind).unwrap_or(&none);
             MessageFault::ALL.iter().map(|f| faults.get(f).copied().unwrap_or(0)).collect()

@@ -3,7 +3,7 @@
 use super::{EventKind, HistoryEntry, Phase};
 use crate::connections::Incarnation;
 use rgroups_core::Trace;
-use std::collections::BTreeMap;
+use rgroups_core::VecMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 
@@ -20,9 +20,9 @@ pub struct HistoryEntries {
 /// Indices into the list, in ascending order.
 #[derive(Clone, Debug, Default)]
 struct Index {
-    all: BTreeMap<Incarnation, Vec<usize>>,
+    all: VecMap<Incarnation, Vec<usize>>,
     /// Only the views and membership state changes.
-    lifecycle: BTreeMap<Incarnation, Vec<usize>>,
+    lifecycle: VecMap<Incarnation, Vec<usize>>,
     phases: Vec<(Phase, usize)>,
     /// The beginnings and ends of faults.
     faults: Vec<usize>,

@@ -20,9 +20,8 @@ use rgroups_core::stack::query::{CreditAccount, WindowGauge};
 use rgroups_core::types::extension::Extension;
 use rgroups_core::wire::Value;
 use rgroups_core::{
-    Duration, OpId, OpResult, Pool, SendRefusal, SyncLevel, Time, Trace, Uuid, View,
+    Duration, OpId, OpResult, Pool, SendRefusal, SyncLevel, Time, Trace, Uuid, VecMap, View,
 };
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The result of an RPC.
@@ -46,7 +45,7 @@ pub struct History {
     /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the history
     /// entries because they are numerous and only the credit oracle reads them.
     pub flow_control_entries: Vec<HistoryEntry>,
-    by_identity: BTreeMap<Uuid, Incarnation>,
+    by_identity: VecMap<Uuid, Incarnation>,
 }
 
 /// The host, name and UUID of an incarnation.

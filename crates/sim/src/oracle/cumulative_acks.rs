@@ -8,7 +8,7 @@ use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::SyncOutcome;
-use rgroups_core::{OpId, OpResult, SyncLevel, View};
+use rgroups_core::{OpId, OpResult, SyncLevel, VecMap, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ struct Index<'a> {
     /// The history index at which each application consumed each message.
     consumed: BTreeMap<(Incarnation, MessageId), usize>,
     /// The reliable multicasts that each member passed to its application, in order.
-    delivered: BTreeMap<Incarnation, Vec<(usize, MessageId)>>,
+    delivered: VecMap<Incarnation, Vec<(usize, MessageId)>>,
     /// Messages that an application failed to process.
     failures: Vec<(Incarnation, MessageId, usize)>,
 }

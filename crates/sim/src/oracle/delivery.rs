@@ -13,7 +13,7 @@ use super::validity::Obligations;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
-use rgroups_core::{OpResult, Uuid, View, ViewId};
+use rgroups_core::{OpResult, Uuid, VecMap, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -187,7 +187,7 @@ fn integrity(h: &History, log: &MemberLog) -> Vec<Violation> {
 /// [`Invariant::FifoOrder`]: the ordered multicasts of one sender, and its ordered unicasts, are
 /// each delivered in FIFO order.
 fn fifo(h: &History, log: &MemberLog) -> Vec<Violation> {
-    let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
+    let mut last: VecMap<(Uuid, bool), &Delivered> = VecMap::new();
     let mut found = Vec::new();
     for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         if let Some(before) = last.insert((d.from, d.multicast), d)
@@ -216,7 +216,7 @@ fn from_members_only(h: &History, log: &MemberLog) -> Vec<Violation> {
 /// [`Invariant::NoGaps`]: between two messages delivered in one epoch (a period in which the sender
 /// stays in the view, with no merge), no message sent in that epoch is missing.
 fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Violation> {
-    let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
+    let mut last: VecMap<(Uuid, bool), &Delivered> = VecMap::new();
     let mut found = Vec::new();
     for d in log.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
@@ -283,7 +283,7 @@ fn never_retransmitted(h: &History) -> Vec<Violation> {
 /// [`Invariant::SerialConsumption`]: the application takes the ordered multicasts of one sender,
 /// and its ordered unicasts, each in delivery order.
 fn consumed_in_order(h: &History, log: &MemberLog) -> Vec<Violation> {
-    let mut waiting: BTreeMap<(Uuid, bool), VecDeque<MessageId>> = BTreeMap::new();
+    let mut waiting: VecMap<(Uuid, bool), VecDeque<MessageId>> = VecMap::new();
     let mut found = Vec::new();
     for (_, f) in h.entries_of(log.incarnation) {
         match f.event {

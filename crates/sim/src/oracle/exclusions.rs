@@ -7,7 +7,7 @@ use super::Exemption;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::stack::query::WindowKind;
-use rgroups_core::{Uuid, View};
+use rgroups_core::{Uuid, VecMap, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns every sample of unread bytes as (history index, receiver, sender, bytes, exemption).
@@ -52,7 +52,7 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<
 ///
 /// These bytes count until the member is back in the sender's view and has purged some of them.
 pub(super) fn retained_while_excluded(h: &History) -> BTreeMap<usize, u64> {
-    let mut views: BTreeMap<Uuid, &View> = BTreeMap::new();
+    let mut views: VecMap<Uuid, &View> = VecMap::new();
     let mut purged_at_exclusion: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut samples = BTreeMap::new();
     for (i, f) in h.entries.iter().enumerate() {

@@ -15,8 +15,8 @@ use super::faults::member_violation;
 use super::{Conditions, Exemption, Invariant, Violation, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
+use rgroups_core::VecMap;
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
-use std::collections::BTreeMap;
 
 /// Checks that:
 /// - Buffers are within their size limits in every sample.
@@ -27,12 +27,12 @@ use std::collections::BTreeMap;
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     let end = h.phase(Phase::End);
-    let mut last: BTreeMap<Incarnation, &[WindowGauge]> = BTreeMap::new();
-    let mut assembling: BTreeMap<Incarnation, u64> = BTreeMap::new();
-    let mut buffered: BTreeMap<Incarnation, u64> = BTreeMap::new();
+    let mut last: VecMap<Incarnation, &[WindowGauge]> = VecMap::new();
+    let mut assembling: VecMap<Incarnation, u64> = VecMap::new();
+    let mut buffered: VecMap<Incarnation, u64> = VecMap::new();
     let excluded = exclusions::retained_while_excluded(h);
     // The bytes in each member's latest sample that it retains for senders that have excluded it.
-    let mut exempt: BTreeMap<Incarnation, u64> = BTreeMap::new();
+    let mut exempt: VecMap<Incarnation, u64> = VecMap::new();
     for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
@@ -148,8 +148,8 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     const PER_PEER: usize = 4;
     let (quiet, end) = (h.phase(Phase::Quiet), h.phase(Phase::End));
     let mut found = Vec::new();
-    let mut at_rest: BTreeMap<Incarnation, usize> = BTreeMap::new();
-    let mut last: BTreeMap<Incarnation, (usize, bool)> = BTreeMap::new();
+    let mut at_rest: VecMap<Incarnation, usize> = VecMap::new();
+    let mut last: VecMap<Incarnation, (usize, bool)> = VecMap::new();
     for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match f.event {

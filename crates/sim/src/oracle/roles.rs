@@ -10,7 +10,7 @@ use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
-use rgroups_core::{Time, Trace, View, ViewId};
+use rgroups_core::{Time, Trace, VecMap, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -64,8 +64,8 @@ fn single_successor(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vi
     found
 }
 
-fn views_by_number(h: &History) -> BTreeMap<u64, BTreeMap<ViewId, Installed>> {
-    let mut all: BTreeMap<u64, BTreeMap<ViewId, Installed>> = BTreeMap::new();
+fn views_by_number(h: &History) -> BTreeMap<u64, VecMap<ViewId, Installed>> {
+    let mut all: BTreeMap<u64, VecMap<ViewId, Installed>> = BTreeMap::new();
     for incarnation in h.all_incarnations() {
         for (i, view) in h.views_of(incarnation) {
             let same_number = all.entry(view.id.id).or_default();

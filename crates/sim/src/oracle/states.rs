@@ -10,7 +10,7 @@ use super::{Exemption, Invariant, Violation, tally};
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
-use rgroups_core::{Duration, OpId, Trace};
+use rgroups_core::{Duration, OpId, Trace, VecMap};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A state request.
@@ -108,7 +108,7 @@ fn beyond_window(h: &History, f: &HistoryEntry) -> Option<Violation> {
 
 fn state_requests(h: &History) -> Vec<StateRequest<'_>> {
     let mut state_requests: BTreeMap<(Incarnation, OpId), StateRequest<'_>> = BTreeMap::new();
-    let mut received_state: BTreeMap<Incarnation, &[MessageId]> = BTreeMap::new();
+    let mut received_state: VecMap<Incarnation, &[MessageId]> = VecMap::new();
     for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {
@@ -278,7 +278,7 @@ fn gap(h: &History, request: &StateRequest<'_>, ordered: bool) -> Option<Violati
             divergence_exemption(h, *member, snapshot_index..at_rest_index, sender, ordered)
         })
     };
-    let exemptions: BTreeMap<Incarnation, Option<Exemption>> =
+    let exemptions: VecMap<Incarnation, Option<Exemption>> =
         h.all_incarnations().map(|sender| (sender, divergence(sender))).collect();
     let applied_at = request.ended?.0;
     let replaced_at = h

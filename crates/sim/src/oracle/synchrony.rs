@@ -18,7 +18,7 @@ use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
 use rgroups_core::types::capabilities;
-use rgroups_core::{Trace, View, ViewId};
+use rgroups_core::{Trace, VecMap, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -244,7 +244,7 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
 
 /// Returns, for each message, the view that its sender was in when the application sent it.
 pub(super) fn sending_views(h: &History) -> BTreeMap<MessageId, ViewId> {
-    let mut current: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
+    let mut current: VecMap<Incarnation, ViewId> = VecMap::new();
     let mut sent = BTreeMap::new();
     for f in &h.entries {
         match (&f.event, f.incarnation) {

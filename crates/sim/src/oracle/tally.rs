@@ -17,8 +17,8 @@
 //! ```
 
 use super::{Exemption, Invariant};
+use rgroups_core::VecMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 thread_local! {
     static CURRENT: RefCell<Option<Tally>> = const { RefCell::new(None) };
@@ -26,7 +26,7 @@ thread_local! {
 
 /// Case counts by invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally(BTreeMap<Invariant, Counts>);
+pub struct Tally(VecMap<Invariant, Counts>);
 
 /// The cases of one invariant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Counts {
     /// The number of cases in which a failure would have been reported.
     pub checked: u64,
     /// The exempted cases, by the exemption that applied.
-    pub exemptions: BTreeMap<Exemption, Exempted>,
+    pub exemptions: VecMap<Exemption, Exempted>,
 }
 
 /// The cases of one invariant to which one exemption applied.

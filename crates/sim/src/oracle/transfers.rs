@@ -8,7 +8,7 @@ use super::Exemption;
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId};
-use rgroups_core::{OpId, Trace, Uuid, View, ViewId};
+use rgroups_core::{OpId, Trace, Uuid, VecMap, View, ViewId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -201,9 +201,9 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
     }
     // For each history entry, the index of the entry that it will directly follow.
     let mut target_indices: Vec<usize> = (0..h.entries.len()).collect();
-    let mut known: BTreeMap<ViewId, &Arc<View>> = BTreeMap::new();
+    let mut known: VecMap<ViewId, &Arc<View>> = VecMap::new();
     let mut installed: BTreeMap<(Incarnation, ViewId), usize> = BTreeMap::new();
-    let mut multicasts: BTreeMap<Incarnation, Vec<usize>> = BTreeMap::new();
+    let mut multicasts: VecMap<Incarnation, Vec<usize>> = VecMap::new();
     for (i, f) in h.entries.iter().enumerate() {
         let Some(incarnation) = f.incarnation else { continue };
         match &f.event {

@@ -11,7 +11,7 @@ use super::transfers::{Transfers, ViewFilter, in_stack_order};
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
-use rgroups_core::ViewId;
+use rgroups_core::{VecMap, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that a message that one member delivers is delivered by all survivors of its view.
@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn check(h: &History) -> Option<Violation> {
     let h = &in_stack_order(h, ViewFilter::Seen);
     let transfers = Transfers::of(h);
-    let mut views: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
+    let mut views: VecMap<Incarnation, ViewId> = VecMap::new();
     // The members that have raised `NotUniform` in their current view.
     let mut warned: BTreeSet<Incarnation> = BTreeSet::new();
     // The survivors of each view: the members that installed it and then a later view.
-    let mut survivors_by_view: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
+    let mut survivors_by_view: VecMap<ViewId, Vec<Incarnation>> = VecMap::new();
     let mut sending_views: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
     // The view in which each message was ordered: the one whose creator delivered it in that view.

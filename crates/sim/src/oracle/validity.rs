@@ -13,7 +13,7 @@ use super::transfers::Transfers;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
-use rgroups_core::{Duration, Time, Trace, Uuid, View};
+use rgroups_core::{Duration, Time, Trace, Uuid, VecMap, View};
 use std::collections::BTreeMap;
 
 /// A period in which a send queue of a member waited for credit.
@@ -170,7 +170,7 @@ impl<'a> Obligations<'a> {
             };
             Some((incarnation, (leave_began, end, exemption)))
         };
-        let closes: BTreeMap<Incarnation, _> = h.all_incarnations().filter_map(close).collect();
+        let closes: VecMap<Incarnation, _> = h.all_incarnations().filter_map(close).collect();
         let mut found = Vec::new();
         for (m, at) in self.accepted {
             let sent = h.message(*m);

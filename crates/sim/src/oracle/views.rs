@@ -7,8 +7,8 @@ use super::{Invariant, Violation, is_after, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::transcript;
-use rgroups_core::{Trace, Uuid, View, ViewId};
-use std::collections::{BTreeMap, BTreeSet};
+use rgroups_core::{Trace, Uuid, VecMap, View, ViewId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Checks that:
@@ -20,7 +20,7 @@ use std::sync::Arc;
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut by_id: BTreeMap<ViewId, (Incarnation, Arc<View>)> = BTreeMap::new();
+    let mut by_id: VecMap<ViewId, (Incarnation, Arc<View>)> = VecMap::new();
     for incarnation in h.all_incarnations() {
         let views = h.views_of(incarnation);
         tally::checked(Invariant::SelfInclusion, views.len());
@@ -138,7 +138,7 @@ fn layers_agree(
     views: &[(usize, Arc<View>)],
 ) -> Option<Violation> {
     let app: Vec<ViewId> = views.iter().map(|(_, v)| v.id).collect();
-    let mut layers: BTreeMap<u8, Vec<ViewId>> = BTreeMap::new();
+    let mut layers: VecMap<u8, Vec<ViewId>> = VecMap::new();
     for (_, f) in h.entries_of(incarnation) {
         if let EventKind::Trace(Trace::ViewReachedLayer { layer, view }) = &f.event {
             layers.entry(*layer).or_default().push(*view);
@@ -165,7 +165,7 @@ fn merges_are_sound(
     h: &History,
     incarnation: Incarnation,
     views: &[(usize, Arc<View>)],
-    by_id: &BTreeMap<ViewId, (Incarnation, Arc<View>)>,
+    by_id: &VecMap<ViewId, (Incarnation, Arc<View>)>,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, v) in views.iter().filter(|(_, v)| v.is_merge()) {

@@ -13,7 +13,7 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::OpResult;
 use rgroups_core::stack::query::WindowKind;
-use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
+use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, VecMap, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks seqnos, idle traffic, the number of retransmissions, retransmission requests and packet
@@ -113,14 +113,14 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
         false => (h.phase(Phase::Converged)?, 0.0),
     };
     let until = h.phase(Phase::End)?;
-    let mut current: BTreeMap<Incarnation, &View> = BTreeMap::new();
-    let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
+    let mut current: VecMap<Incarnation, &View> = VecMap::new();
+    let mut joined: VecMap<Uuid, Time> = VecMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut transmissions, mut retransmitted) = (0, 0);
     let transfers = Transfers::of(h);
     let mut slow_readers: BTreeSet<Incarnation> = BTreeSet::new();
-    let mut pending_syncs: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
-    let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
+    let mut pending_syncs: VecMap<Incarnation, BTreeSet<MessageId>> = VecMap::new();
+    let mut last_control: VecMap<Uuid, Time> = VecMap::new();
     // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
     let mut pre_join = PreJoinMulticasts::default();
@@ -221,7 +221,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
 #[derive(Default)]
 struct PreJoinMulticasts {
     /// The last sequence number of each sender.
-    last: BTreeMap<Uuid, i64>,
+    last: VecMap<Uuid, i64>,
     /// By sender and member: the sender's last sequence number before it had a view with the
     /// member.
     unaddressed: BTreeMap<(Uuid, Uuid), i64>,

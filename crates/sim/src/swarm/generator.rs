@@ -2,8 +2,7 @@
 //! pinned it.
 
 use super::{Configuration, Feature, Profile, RunSpec, Stack, Transport};
-use rgroups_core::Rng;
-use std::collections::BTreeMap;
+use rgroups_core::{Rng, VecMap};
 
 /// Maps seeds to run specifications.
 pub trait RunSpecSource: Sync {
@@ -33,7 +32,7 @@ pub struct Generator {
     /// Transport.
     pub transport: Option<Transport>,
     /// Features pinned on or off.
-    pub features: BTreeMap<Feature, bool>,
+    pub features: VecMap<Feature, bool>,
     /// `SEQUENCER.uniform`. `true` implies total order.
     pub uniform: Option<bool>,
     /// The name of a deliberate protocol bug to enable, to test that the simulator detects it.

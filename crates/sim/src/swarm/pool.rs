@@ -3,8 +3,8 @@
 use super::{Outcome, RunSpecSource, Stats, run_seed};
 use crate::coverage::Coverage;
 use crate::oracle::tally::Tally;
+use rgroups_core::VecMap;
 use rgroups_core::plan::Tier;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 pub struct Summary {
     /// Number of seeds run.
     pub seeds: u64,
-    seeds_by_tier: BTreeMap<Tier, u64>,
+    seeds_by_tier: VecMap<Tier, u64>,
     /// The outcomes of the failing seeds, sorted by seed.
     pub failures: Vec<Outcome>,
     /// The sum of the statistics of all seeds.

@@ -11,7 +11,7 @@
 //! too.
 
 use crate::protocols::reliable::MIN_MESSAGE_COST;
-use crate::{OpId, Uuid, View};
+use crate::{OpId, Uuid, VecMap, View};
 use alloc::collections::BTreeMap;
 
 /// The size of each destination's token bucket for reliable `NO_FC` messages, in bytes.
@@ -24,7 +24,7 @@ const REFILL_RATIO: u64 = 4;
 #[derive(Debug, Default)]
 pub(super) struct BypassBuckets {
     /// Bytes missing from each bucket that is not full.
-    spent: BTreeMap<Option<Uuid>, u64>,
+    spent: VecMap<Option<Uuid>, u64>,
     /// Operations that refill a bucket if they succeed, with the size of their message.
     pending: BTreeMap<OpId, (Option<Uuid>, u64)>,
 }

@@ -1,15 +1,14 @@
 //! Schedules requests for unknown physical addresses. Each address is requested at most once every
 //! two seconds and a limited number of times. All that are due share one request.
 
-use crate::{Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Time, Uuid, VecMap};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The members whose physical address is being looked up.
 #[derive(Debug, Default)]
 pub(super) struct AddressLookup {
-    wanted: BTreeMap<Uuid, PendingLookup>,
+    wanted: VecMap<Uuid, PendingLookup>,
 }
 
 /// The lookup of one member's address.

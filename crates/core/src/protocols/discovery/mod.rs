@@ -30,10 +30,9 @@ use crate::wire::{Address, PingData, ProtId};
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow, Found, Group, GroupChange,
     Interests, MembershipEvent, Message, Protocol, Purpose, Query, Replied, Spec, Time, TimerKey,
-    Uuid, ViewChange,
+    Uuid, VecMap, ViewChange,
 };
 use address_lookup::AddressLookup;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -101,13 +100,13 @@ pub struct Discovery {
     /// The coordinator that the last search found, which also responds to other joiners.
     found_coordinator: Option<Uuid>,
     /// The other joiners with the lowest UUIDs, and when each was last heard from.
-    joiners: BTreeMap<Uuid, Time>,
+    joiners: VecMap<Uuid, Time>,
     /// Counts the multicast requests of other joiners.
     storm: StormDetector,
     /// Joiners that await a delayed response, each with the members that it asked for.
-    requesters: BTreeMap<Uuid, Option<Vec<Uuid>>>,
+    requesters: VecMap<Uuid, Option<Vec<Uuid>>>,
     /// For each purpose other than joining, the time until which responses are reported.
-    report_until: BTreeMap<Purpose, Time>,
+    report_until: VecMap<Purpose, Time>,
     address_lookup: AddressLookup,
     seeds: Seeds,
     /// The round of requests that starts when the running lookup ends.

@@ -11,8 +11,8 @@ use super::seeds::SAMPLE_SIZE;
 use super::{Discovery, JOIN_RETRY, JOIN_TIMEOUT, MAX_FOUND, Role, Source};
 use crate::stack::query::SearchStatus;
 use crate::types::capabilities::{is_observer, is_rgroups};
-use crate::{Cx, Dir, DiscoveryEvent, Duration, Found, Purpose, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::{Cx, Dir, DiscoveryEvent, Duration, Found, Purpose, Uuid, VecMap};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -28,7 +28,7 @@ pub(super) const MAX_HINTS: usize = 4;
 pub(super) struct Search {
     /// The members searched for, or `None` for all.
     wanted: Option<Vec<Uuid>>,
-    found: BTreeMap<Uuid, Found>,
+    found: VecMap<Uuid, Found>,
     /// During a storm, the coordinator that the previous search found.
     coordinator: Option<Uuid>,
     /// Whether a response has arrived. Requests from other members do not count.

@@ -5,8 +5,8 @@
 
 use super::TcpPingConfig;
 use crate::stack::net::without_scope;
-use crate::{Endpoint, Group, Rng};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Endpoint, Group, Rng, VecMap};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -18,7 +18,7 @@ const MAX_SEEDS: usize = 4096;
 /// The seeds, without this member's own address.
 #[derive(Debug, Default)]
 pub(super) struct Seeds {
-    seeds: BTreeMap<SocketAddr, Seed>,
+    seeds: VecMap<SocketAddr, Seed>,
     /// Whether the source lists this member.
     lists_local: bool,
     /// The number of samples taken.

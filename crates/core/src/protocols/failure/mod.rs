@@ -13,8 +13,7 @@ pub use verify_suspect2::{
     Verification, VerifySuspect2, VerifySuspect2Config, VerifySuspectConfig,
 };
 
-use crate::{Cx, Dir, FailureEvent, Query, Suspicion, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Dir, FailureEvent, Query, Suspicion, Uuid, VecMap};
 
 /// Passes all known suspicions up if this member is the one to act on them, that is, if every
 /// member before it in the view is suspected or leaving. GMS applies the same rule. Returns whether
@@ -23,7 +22,7 @@ use alloc::collections::BTreeMap;
 /// `own` are the suspicions of the calling detector (FD_ALL3 or FD_SOCK2). Those of the other
 /// detector in the stack are added. Otherwise, if each detector suspected only some of the members
 /// before this one, neither would ever report.
-pub(crate) fn report_suspects(own: &BTreeMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
+pub(crate) fn report_suspects(own: &VecMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
     let mut suspects = own.clone();
     for result in
         [cx.ask_below(|reply| Query::Suspects(reply)), cx.ask_above(|reply| Query::Suspects(reply))]

@@ -19,10 +19,9 @@ use crate::wire::{Flags, Hints, ProtId};
 use crate::{
     AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent,
     FrequentEvents, Group, Interests, MembershipEvent, Message, MessageRun, OpId, Pool, Protocol,
-    Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, ViewChange,
+    Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, VecMap, ViewChange,
     Withdrawal,
 };
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -50,9 +49,9 @@ pub struct FlowControl {
     pub(super) id: ProtId,
     pub(super) settings: FlowSettings,
     /// One account for each member of the view, including this member.
-    pub(super) accounts: BTreeMap<Uuid, Account>,
+    pub(super) accounts: VecMap<Uuid, Account>,
     /// The non-empty queues by destination; `None` is the multicast queue.
-    pub(super) queues: BTreeMap<Option<Uuid>, SendQueue>,
+    pub(super) queues: VecMap<Option<Uuid>, SendQueue>,
     /// Total payload bytes in all queues.
     pub(super) waiting_bytes: u64,
     pub(super) waiting_messages: u64,

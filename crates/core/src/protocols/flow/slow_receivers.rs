@@ -12,8 +12,8 @@ use super::control::FlowControl;
 use super::credits::AckState;
 use super::grants::connection;
 use super::{FlowSettings, SlowMember};
-use crate::{AckEvent, Cx, Dir, Evidence, MembershipEvent, Time, TimerKey, Trace, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{AckEvent, Cx, Dir, Evidence, MembershipEvent, Time, TimerKey, Trace, Uuid, VecMap};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) struct SlowReceivers {
     /// The interval at which an exclusion request is repeated, because the coordinator may be gone.
     retry_interval: Duration,
     /// When the exclusion of each blocking member is next requested.
-    due: BTreeMap<Uuid, Time>,
+    due: VecMap<Uuid, Time>,
 }
 
 impl SlowReceivers {
@@ -32,7 +32,7 @@ impl SlowReceivers {
     pub(super) fn new(settings: &FlowSettings) -> Option<Self> {
         let (timeout, retry_interval) = (settings.slow_timeout, settings.max_block_time);
         match settings.slow {
-            SlowMember::Exclude => Some(Self { timeout, retry_interval, due: BTreeMap::new() }),
+            SlowMember::Exclude => Some(Self { timeout, retry_interval, due: VecMap::new() }),
             SlowMember::Wait | SlowMember::Fail => None,
         }
     }

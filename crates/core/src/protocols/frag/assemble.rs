@@ -21,7 +21,7 @@ use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags};
-use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, wire};
+use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, VecMap, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -43,7 +43,7 @@ pub(super) type StreamKind = (bool, bool);
 /// All messages in reassembly.
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
-    senders: BTreeMap<Uuid, Sender>,
+    senders: VecMap<Uuid, Sender>,
     /// The last serial assigned. A serial identifies a message locally, until it is consumed.
     next_serial: u32,
     /// Out-of-band messages whose last fragment has arrived, by sender and id. Earlier fragments,
@@ -117,7 +117,7 @@ struct Sender {
     unreliable: VecDeque<i64>,
     /// Flow-controlled messages in the order of their first fragments. Each stays until the
     /// application has consumed it.
-    slots: BTreeMap<StreamKind, VecDeque<CreditSlot>>,
+    slots: VecMap<StreamKind, VecDeque<CreditSlot>>,
 }
 
 /// A flow-controlled large message, from its first fragment until it is consumed. The order of the
@@ -429,16 +429,13 @@ impl Assembler {
 
     /// Returns the lowest first seqno in each stream, among the incomplete multicasts and the
     /// reassembled ones that end after `ordered_up_to` in the sequencer's stream.
-    pub(super) fn partly_received(
-        &self,
-        ordered_up_to: Option<(Uuid, i64)>,
-    ) -> BTreeMap<Uuid, i64> {
+    pub(super) fn partly_received(&self, ordered_up_to: Option<(Uuid, i64)>) -> VecMap<Uuid, i64> {
         let incomplete = self.senders.values().flat_map(|s| s.incomplete.values());
         let is_held = |span: &&OrderedSpan| {
             ordered_up_to.is_some_and(|(of, seqno)| span.sequencer == of && span.last > seqno)
         };
         let held = self.ordered.iter().filter(is_held).map(|span| (span.sequencer, span.first));
-        let mut lowest = BTreeMap::new();
+        let mut lowest = VecMap::new();
         for (of, first) in incomplete.filter_map(|a| a.first_seqno).chain(held) {
             lowest.entry(of).and_modify(|seqno| *seqno = first.min(*seqno)).or_insert(first);
         }

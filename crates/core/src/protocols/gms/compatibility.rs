@@ -6,8 +6,7 @@ use super::{Gms, payload};
 use crate::types::extension::Extension;
 use crate::types::metadata::Metadata;
 use crate::types::signature::{self, Member};
-use crate::{Cx, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Uuid, VecMap, View};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -49,13 +48,13 @@ impl Gms {
 pub(super) struct MergeCandidates {
     /// The members, those of the local view first.
     members: Vec<Uuid>,
-    extensions: BTreeMap<Uuid, Option<Extension>>,
+    extensions: VecMap<Uuid, Option<Extension>>,
 }
 
 impl MergeCandidates {
     /// Starts with the members of the local view.
     pub(super) fn new(own: &View) -> Self {
-        let mut candidates = Self { members: Vec::new(), extensions: BTreeMap::new() };
+        let mut candidates = Self { members: Vec::new(), extensions: VecMap::new() };
         candidates.extend(own);
         candidates
     }

@@ -10,8 +10,7 @@
 //! before a view excluded it are never passed up later.
 
 use crate::wire::Encode;
-use crate::{Batch, Message, Time, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Batch, Message, Time, Uuid, VecMap, View};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -39,7 +38,7 @@ pub(super) struct Limits {
 #[derive(Debug, Default)]
 pub(super) struct NonMemberUnicasts {
     limits: Limits,
-    senders: BTreeMap<Uuid, SenderQueue>,
+    senders: VecMap<Uuid, SenderQueue>,
     bytes: u64,
 }
 
@@ -54,7 +53,7 @@ struct SenderQueue {
 
 impl NonMemberUnicasts {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, senders: BTreeMap::new(), bytes: 0 }
+        Self { limits, senders: VecMap::new(), bytes: 0 }
     }
 
     /// Holds the messages of `batch` that fit within the limits. Returns the number of dropped

@@ -5,8 +5,8 @@
 //! may be stale.
 
 use crate::stack::event::Found;
-use crate::{Cx, Query, Time, Uuid, View};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Cx, Query, Time, Uuid, VecMap, View};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -29,15 +29,15 @@ pub(super) struct JoinHistory {
     /// What some discovery layers have found in this round, while others are still searching.
     pub(super) partial_result: Vec<Found>,
     /// The number of join requests sent to each coordinator.
-    requests: BTreeMap<Uuid, u32>,
+    requests: VecMap<Uuid, u32>,
     /// The view number in the latest challenge of each coordinator.
-    pub(super) challenges: BTreeMap<Uuid, u64>,
+    pub(super) challenges: VecMap<Uuid, u64>,
     /// Members that are no longer relied on: coordinators that other members reported but that have
     /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
     /// The total number of join requests sent since a coordinator last deferred the join.
     pub(super) attempts: u32,
-    reports: BTreeMap<Uuid, Report>,
+    reports: VecMap<Uuid, Report>,
     /// Since when every discovery round has found a group without a coordinator.
     leaderless_since: Option<Time>,
     /// The joiner that is expected to form the group, and for how many rounds it has not.

@@ -5,15 +5,15 @@
 //! unacknowledged.
 
 use crate::types::capabilities;
-use crate::{Time, Uuid, View};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Time, Uuid, VecMap, View};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// Unacknowledged leave responses. JGroups members do not acknowledge and are not tracked.
 #[derive(Debug, Default)]
 pub(super) struct LeaveResponses {
     /// Leavers that were sent a response, each with the latest time at which it stops waiting.
-    unacknowledged: BTreeMap<Uuid, Time>,
+    unacknowledged: VecMap<Uuid, Time>,
     /// Leavers that are still in the view and have acknowledged a leave response, possibly one from
     /// another member. Further responses to them are not tracked.
     acknowledged: BTreeSet<Uuid>,

@@ -2,8 +2,8 @@
 //! the reported views, so the same reports yield the same plan.
 
 use crate::wire::SeqnoPair;
-use crate::{Digest, Uuid, View, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Digest, Uuid, VecMap, View, ViewId};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -29,14 +29,14 @@ pub(super) struct Partition {
 /// reported a view can be a representative, because the sender of an announcement may have died
 /// since.
 pub(super) fn partitions(reports: &[(Uuid, View)], announced: &[(Uuid, ViewId)]) -> Vec<Partition> {
-    let mut reported: BTreeMap<Uuid, &View> = BTreeMap::new();
+    let mut reported: VecMap<Uuid, &View> = VecMap::new();
     for (m, v) in reports.iter().filter(|(m, v)| v.contains(*m)) {
         let newest = reported.entry(*m).or_insert(v);
         if v.id > newest.id {
             *newest = v;
         }
     }
-    let views: BTreeMap<_, &View> = reported.values().map(|v| (v.id, *v)).collect();
+    let views: VecMap<_, &View> = reported.values().map(|v| (v.id, *v)).collect();
     let announced_view = |m: Uuid| {
         let id = announced.iter().find(|(other, _)| *other == m).map(|(_, id)| *id)?;
         views.get(&id).filter(|v| v.contains(m)).map(|v| v.id)
@@ -82,7 +82,7 @@ pub(super) fn leader(partitions: &[Partition]) -> Option<Uuid> {
 /// member could miss it and later create a different view with the same id.
 pub(super) fn combine(
     leader: Uuid,
-    responses: &BTreeMap<Uuid, (View, Digest)>,
+    responses: &VecMap<Uuid, (View, Digest)>,
     above: u64,
     is_departing: impl Fn(Uuid) -> bool,
 ) -> Option<(Arc<View>, Digest)> {
@@ -171,7 +171,7 @@ mod tests {
             let d = members.iter().map(|m| (id(*m), SeqnoPair::default())).collect();
             (View::clone(&view(n, members)), d)
         };
-        let responses: BTreeMap<_, _> =
+        let responses: VecMap<_, _> =
             [(id(1), of(5, &[1, 2])), (id(3), of(6, &[3])), (id(4), of(7, &[4]))].into();
         let (v, _) = combine(id(1), &responses, 0, |m| m == id(3)).unwrap();
         assert_eq!((&v.members[..], v.subgroups.len()), (&ids(&[1, 2, 4])[..], 2));

@@ -17,9 +17,9 @@ use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
     Cx, Digest, Dir, DiscoveryEvent, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid,
-    View, ViewId,
+    VecMap, View, ViewId,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// A merge in which this member participates.
@@ -39,7 +39,7 @@ pub(super) struct MergeState {
 #[derive(Debug)]
 pub(super) struct MergeLeader {
     awaited: BTreeSet<Uuid>,
-    responses: BTreeMap<Uuid, (View, Digest)>,
+    responses: VecMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
     requested: Vec<Uuid>,
     /// The deadline for the responses.
@@ -125,7 +125,7 @@ impl Gms {
         let representatives = partitions.iter().map(|p| p.representative);
         let lead = MergeLeader {
             awaited: representatives.clone().collect(),
-            responses: BTreeMap::new(),
+            responses: VecMap::new(),
             requested: representatives.filter(|s| *s != local).collect(),
             until: cx.now + self.config.merge_timeout,
         };

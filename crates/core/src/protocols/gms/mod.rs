@@ -71,10 +71,10 @@ use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
     AppEvent, Batch, Cx, Digest, Dir, DiscoveryEvent, DropReason, Event, FailureEvent, Flow,
     FlowEvent, FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun, Operation,
-    Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace, Uuid, View,
-    ViewId, attributes,
+    Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace, Uuid, VecMap,
+    View, ViewId, attributes,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -196,7 +196,7 @@ pub struct Gms {
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
     /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
-    joiner_digests: BTreeMap<Uuid, Arc<Digest>>,
+    joiner_digests: VecMap<Uuid, Arc<Digest>>,
     /// The same for the latest joiners of other coordinators.
     admissions: Admissions,
     /// With view synchrony: the digest at the start of the installed view. A join response that is

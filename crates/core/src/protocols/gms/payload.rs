@@ -11,8 +11,7 @@ use crate::wire::{
     Body, Decode, DeltaView, Encode, Flags, Header, JoinRsp, MergeId, ProtId, Reader, SeqnoPair,
     ViewDigest, ViewKind, WriteExt,
 };
-use crate::{Digest, Message, ReferenceDigest, Uuid, View, ViewId, wire};
-use alloc::collections::BTreeMap;
+use crate::{Digest, Message, ReferenceDigest, Uuid, VecMap, View, ViewId, wire};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -234,7 +233,7 @@ pub(super) struct ViewDelta {
     left: Vec<Uuid>,
     joined: Vec<Uuid>,
     /// The extensions of the members in `joined`.
-    extensions: BTreeMap<Uuid, Extension>,
+    extensions: VecMap<Uuid, Extension>,
 }
 
 impl ViewAnnouncement {

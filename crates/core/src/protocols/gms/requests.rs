@@ -6,8 +6,8 @@
 //! when the coordinator changes.
 
 use crate::types::extension::Extension;
-use crate::{Time, Uuid, View};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Time, Uuid, VecMap, View};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -39,7 +39,7 @@ pub(super) struct NextView {
     /// Existing members that requested to join, because their join response was lost.
     pub(super) already_in: Vec<Uuid>,
     /// The address extensions of the new members.
-    pub(super) extensions: BTreeMap<Uuid, Extension>,
+    pub(super) extensions: VecMap<Uuid, Extension>,
 }
 
 impl Requests {

@@ -7,8 +7,7 @@
 use super::payload::ViewAnnouncement;
 use super::requests::NextView;
 use super::{Gms, Role};
-use crate::{Cx, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Uuid, VecMap, View};
 use alloc::vec::Vec;
 
 /// Returns whether `announced` was created by the successor of the creator of `ours`: it omits that
@@ -81,7 +80,7 @@ impl Gms {
         let joiners = self.deferred_joiners.iter().copied().filter(|m| ours.contains(*m)).collect();
         let (leavers, already_in) = (Vec::new(), Vec::new());
         let members = ours.members.to_vec();
-        let next = NextView { members, joiners, leavers, already_in, extensions: BTreeMap::new() };
+        let next = NextView { members, joiners, leavers, already_in, extensions: VecMap::new() };
         self.announce(&ours, &next, cx);
     }
 }

@@ -31,9 +31,9 @@ use crate::wire::header::Merge3Header;
 use crate::wire::{Address, Body, Decode, Encode, Header, ProtId, Reader, Writer};
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Flow, MembershipEvent, Message, MessageRun,
-    Purpose, RunFlow, Time, TimerKey, Uuid, View, ViewId, attributes, wire,
+    Purpose, RunFlow, Time, TimerKey, Uuid, VecMap, View, ViewId, attributes, wire,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use bytes::BytesMut;
@@ -93,9 +93,9 @@ const MAX_REPORTS: usize = 4096;
 struct ViewRound {
     awaited: BTreeSet<Uuid>,
     queried: BTreeSet<Uuid>,
-    views: BTreeMap<Uuid, View>,
+    views: VecMap<Uuid, View>,
     /// The view id that each member announced before this round.
-    announced: BTreeMap<Uuid, ViewId>,
+    announced: VecMap<Uuid, ViewId>,
 }
 
 /// The MERGE3 protocol. See the module documentation.
@@ -103,7 +103,7 @@ struct ViewRound {
 pub struct Merge3 {
     config: Merge3Config,
     /// The view id that each member has announced since the last check.
-    reports: BTreeMap<Uuid, ViewId>,
+    reports: VecMap<Uuid, ViewId>,
     round: Option<ViewRound>,
     replied_at: Option<Time>,
     /// Counts the announcements of differing views, if the transport multicasts.
@@ -206,7 +206,7 @@ impl Merge3 {
     fn check(&mut self, cx: &mut Cx<'_>) {
         let Some(own) = cx.group().view.clone() else { return };
         let local = cx.local();
-        let mut by_view: BTreeMap<ViewId, Uuid> = BTreeMap::new();
+        let mut by_view: VecMap<ViewId, Uuid> = VecMap::new();
         let announced = core::mem::take(&mut self.reports);
         for (m, id) in &announced {
             by_view.entry(*id).or_insert(*m);
@@ -252,8 +252,8 @@ impl Merge3 {
     fn query_ambiguous_members(&mut self, cx: &mut Cx<'_>) {
         let limit = self.config.max_participants_in_merge as usize;
         let Some(round) = self.round.as_mut() else { return };
-        let views: BTreeMap<ViewId, &View> = round.views.values().map(|v| (v.id, v)).collect();
-        let mut named: BTreeMap<Uuid, usize> = BTreeMap::new();
+        let views: VecMap<ViewId, &View> = round.views.values().map(|v| (v.id, v)).collect();
+        let mut named: VecMap<Uuid, usize> = VecMap::new();
         for m in views.values().flat_map(|v| v.members.iter()) {
             *named.entry(*m).or_default() += 1;
         }

@@ -24,9 +24,8 @@ use crate::wire::ProtId;
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow,
     Interests, MembershipEvent, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec,
-    TimerKey, Traffic, Uuid, View,
+    TimerKey, Traffic, Uuid, VecMap, View,
 };
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -67,13 +66,13 @@ pub struct Observation {
     /// The view, without subgroups.
     pub view: View,
     /// The known logical names of its members, its creator and the leader.
-    pub names: BTreeMap<Uuid, Arc<str>>,
+    pub names: VecMap<Uuid, Arc<str>>,
     /// The leader and term of the requested election, if a replica in this view reported one.
     pub leader: Option<(Uuid, u64)>,
     /// The known physical addresses of its members.
-    pub addresses: BTreeMap<Uuid, SocketAddr>,
+    pub addresses: VecMap<Uuid, SocketAddr>,
     /// The members that responded with this view, each with its report if one arrived.
-    pub respondents: BTreeMap<Uuid, Option<Bytes>>,
+    pub respondents: VecMap<Uuid, Option<Bytes>>,
 }
 
 /// The top layer of an observer. See the module documentation.

@@ -8,9 +8,9 @@ use super::messages::{Request, Response};
 use super::{Observation, Observe, SourceUnread, TICK};
 use crate::stack::query::SearchStatus;
 use crate::types::capabilities::{is_rgroups, is_store_replica};
-use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, Query, SendToken, Time, Uuid};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Purpose, Query, SendToken, Time, Uuid, VecMap};
 use crate::{View, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -41,11 +41,11 @@ pub(super) struct Round {
     /// The number of ticks since the first view arrived.
     settle_ticks: u32,
     /// The members that have responded to discovery.
-    members: BTreeMap<Uuid, Progress>,
-    views: BTreeMap<ViewId, View>,
+    members: VecMap<Uuid, Progress>,
+    views: VecMap<ViewId, View>,
     /// The leader and term that each replica of the store has reported.
-    leaders: BTreeMap<Uuid, Option<(Uuid, u64)>>,
-    reports: BTreeMap<Uuid, Bytes>,
+    leaders: VecMap<Uuid, Option<(Uuid, u64)>>,
+    reports: VecMap<Uuid, Bytes>,
 }
 
 /// What a round knows about the view of one member.

@@ -14,9 +14,9 @@ use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::{Hints, ProtId};
 use crate::{
     AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
-    TimerKey, Trace, Uuid, ViewChange, Withdrawal,
+    TimerKey, Trace, Uuid, VecMap, ViewChange, Withdrawal,
 };
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) struct Backlog {
     /// The flow control pool that identifies this backlog in traces.
     pool: Pool,
     /// The non-empty queues by destination. `None` is the multicast queue.
-    queues: BTreeMap<Option<Uuid>, Queue>,
+    queues: VecMap<Option<Uuid>, Queue>,
     /// Payload bytes in all queues.
     bytes: u64,
     messages: u64,

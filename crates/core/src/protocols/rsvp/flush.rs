@@ -29,7 +29,7 @@ use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered
 use crate::wire::{self, Flags};
 use crate::{
     AckEvent, Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
-    StabilityEvent, Time, TimerKey, Uuid, ViewChange,
+    StabilityEvent, Time, TimerKey, Uuid, VecMap, ViewChange,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -57,11 +57,11 @@ pub(super) struct Flushes {
     /// that this member excludes may keep it in its own view, and remember the last count.
     failure_count: u64,
     /// For each member, `failure_count` as of the last failure since it joined the view.
-    local_failures: BTreeMap<Uuid, u64>,
+    local_failures: VecMap<Uuid, u64>,
     readership: Readership,
     /// For each member, its failure count as of the last flush outcome. The member is listed as
     /// failed again only if it reports a different, non-zero count.
-    failures_reported: BTreeMap<Uuid, u64>,
+    failures_reported: VecMap<Uuid, u64>,
 }
 
 impl Flushes {
@@ -118,7 +118,7 @@ struct Flush {
     /// The members that have not replied in the first phase.
     unreplied: Vec<Uuid>,
     /// The seqno to reach, for each sender.
-    target: BTreeMap<Uuid, i64>,
+    target: VecMap<Uuid, i64>,
     /// The last ordered multicast of each member that has replied.
     ordered: Vec<(Uuid, LastOrdered)>,
     /// The highest view number of the caller and of the members that have replied.
@@ -293,7 +293,7 @@ impl Rsvp {
             until,
             awaits_consumption,
             unreplied,
-            target: BTreeMap::new(),
+            target: VecMap::new(),
             ordered: Vec::new(),
             view: self.streams.view(),
             addressees: Addressees::new(awaited),

@@ -6,7 +6,7 @@
 
 use super::probes::SyncMulticast;
 use crate::types::capabilities::is_rgroups;
-use crate::{Cx, Uuid, ViewChange};
+use crate::{Cx, Uuid, VecMap, ViewChange};
 use alloc::collections::{BTreeMap, VecDeque};
 use smallvec::SmallVec;
 
@@ -32,7 +32,7 @@ type SendIds = SmallVec<[u64; 1]>;
 #[derive(Debug, Default)]
 pub(super) struct ExpectedResponses {
     last_id: ShortId,
-    peers: BTreeMap<Uuid, Peer>,
+    peers: VecMap<Uuid, Peer>,
     /// The admitted multicasts that may still be on their way to the sequencer, and so reach a
     /// joiner.
     in_transit: VecDeque<(SyncMulticast, ShortId)>,

@@ -7,7 +7,7 @@
 use super::Rsvp;
 use super::consumption::Source;
 use crate::wire::envelope::{AckResult, LastOrdered};
-use crate::{AppEvent, Cx, Query, Uuid, View};
+use crate::{AppEvent, Cx, Query, Uuid, VecMap, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(super) struct Losses {
     /// The last ordered multicast that a pending acknowledgement covers, by sender and id.
     pub(super) covered: BTreeMap<(Uuid, u64), LastOrdered>,
     /// The latest missed seqno of each author.
-    missed: BTreeMap<Uuid, i64>,
+    missed: VecMap<Uuid, i64>,
     /// The authors whose next acknowledgement fails.
     unreported: BTreeSet<Uuid>,
 }

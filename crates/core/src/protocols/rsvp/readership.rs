@@ -2,8 +2,7 @@
 //! the member has discarded multicasts for lack of a reader, and has read none on any route.
 
 use super::lane::Lane;
-use crate::{Disposition, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Disposition, Uuid, VecMap, View};
 
 /// When multicasts were last read and discarded, on a clock that counts reports of consumption.
 #[derive(Debug, Default)]
@@ -11,7 +10,7 @@ pub(super) struct Readership {
     clock: u64,
     raw: LastUse,
     named: LastUse,
-    replies: BTreeMap<Uuid, LastReply>,
+    replies: VecMap<Uuid, LastReply>,
 }
 
 #[derive(Debug, Default)]

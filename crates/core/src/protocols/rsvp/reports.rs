@@ -4,8 +4,8 @@
 //! is reported only once, so the failures in that outcome would be lost. They are looked up here
 //! and reported again in the next outcome.
 
-use crate::{OpId, Uuid, View};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{OpId, Uuid, VecMap, View};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// The number of outcomes with failures that are remembered exactly.
@@ -24,7 +24,7 @@ pub(super) struct FailureReports {
     recent: VecDeque<(OpId, OperationKind, Vec<Uuid>)>,
     /// For the older outcomes, the latest operation that listed each member. Any operation up to that
     /// one may have listed it too.
-    older: BTreeMap<(OperationKind, Uuid), OpId>,
+    older: VecMap<(OperationKind, Uuid), OpId>,
 }
 
 impl FailureReports {

@@ -14,11 +14,11 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
-    Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, View,
-    ViewChange, wire,
+    Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, VecMap,
+    View, ViewChange, wire,
 };
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 /// The record of delivered messages, and the ordered messages that wait for a view.
@@ -28,7 +28,7 @@ pub(super) struct DeliveryState {
     accounts: Accounts,
     /// Messages ordered by members that are not the sequencer of the installed view, but may be
     /// that of a later one.
-    buffered_before_view: BTreeMap<Uuid, Vec<Message>>,
+    buffered_before_view: VecMap<Uuid, Vec<Message>>,
     /// Ordered messages that wait for the next view. Holding starts at the first message whose
     /// author joined in a view that this member skipped, and includes all later messages to
     /// preserve the order. They are delivered after the view that contains the author.
@@ -44,7 +44,7 @@ pub(super) struct DeliveryState {
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
     /// For each member, the number of the view since which it has shared this member's views.
-    together_since: BTreeMap<Uuid, u64>,
+    together_since: VecMap<Uuid, u64>,
 }
 
 /// The sequencer accounts that the messages passed to the application are charged to.

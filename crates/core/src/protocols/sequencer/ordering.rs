@@ -11,9 +11,9 @@ use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Body, Encode, Extension, Flags, Header, ProtId, Wrapped};
 use crate::{
-    Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, ViewChange, wire,
+    Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, VecMap, View, ViewChange, wire,
 };
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
@@ -34,7 +34,7 @@ pub(super) struct OrderingQueue {
     /// At other members: the forwards that arrived before their view.
     held: VecDeque<Forwarded>,
     /// The members whose forwarding has restarted, or must restart.
-    restarts: BTreeMap<Uuid, Restart>,
+    restarts: VecMap<Uuid, Restart>,
     /// The buffer in which this member's own messages are wrapped.
     chunk: BytesMut,
 }
@@ -75,7 +75,7 @@ pub(super) struct Forwarded {
 
 impl Forwarded {
     /// Returns whether the message follows the restart that its sender had to make, if any.
-    fn is_current(&self, restarts: &BTreeMap<Uuid, Restart>) -> bool {
+    fn is_current(&self, restarts: &VecMap<Uuid, Restart>) -> bool {
         restarts.get(&self.from).is_none_or(|restart| self.restart_view >= restart.required)
     }
 

@@ -6,8 +6,8 @@
 //! latest seqnos are recorded individually.
 
 use crate::types::capabilities;
-use crate::{Uuid, View};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Uuid, VecMap, View};
+use alloc::collections::VecDeque;
 
 /// Maximum number of departed members remembered. They may return and forward delivered messages
 /// again.
@@ -18,7 +18,7 @@ const MAX_FORMER: usize = 256;
 pub(super) struct DeliveredSeqnos {
     /// The number of seqnos recorded individually per JGroups sender.
     window: usize,
-    senders: BTreeMap<Uuid, Seqnos>,
+    senders: VecMap<Uuid, Seqnos>,
     /// The senders that are not in the view, in order of departure.
     former: VecDeque<Uuid>,
 }
@@ -38,7 +38,7 @@ struct Seqnos {
 impl DeliveredSeqnos {
     pub(super) fn new(window: u32) -> Self {
         let window = usize::try_from(window).unwrap_or(usize::MAX).max(1);
-        Self { window, senders: BTreeMap::new(), former: VecDeque::new() }
+        Self { window, senders: VecMap::new(), former: VecDeque::new() }
     }
 
     /// Returns whether `seqno` was delivered, or is so old that it must have been.

@@ -13,8 +13,8 @@
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::{Body, Extension, Flags, ProtId};
-use crate::{AppEvent, Batch, Consumed, Cx, MessageRun, Query, TimerKey, Uuid, View, wire};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{AppEvent, Batch, Consumed, Cx, MessageRun, Query, TimerKey, Uuid, VecMap, View, wire};
+use alloc::collections::VecDeque;
 
 /// Timer that processes the messages and reports received in this turn.
 pub(super) const ADVANCE: TimerKey = TimerKey(2);
@@ -33,13 +33,13 @@ pub(super) struct UniformDelivery {
     /// The latest position that each member has reported. `sequencer_minimums` likewise holds the
     /// latest minimum that each sequencer has announced. Both may refer to a view that is not
     /// installed yet.
-    member_reports: BTreeMap<Uuid, ViewAndSeqno>,
-    sequencer_minimums: BTreeMap<Uuid, ViewAndSeqno>,
+    member_reports: VecMap<Uuid, ViewAndSeqno>,
+    sequencer_minimums: VecMap<Uuid, ViewAndSeqno>,
     in_view: PerViewState,
     /// The seqno of each member's last multicast that bypassed total order. It is kept across
     /// views, because such a message from the next sequencer can be delivered before the view in
     /// which that member becomes the sequencer.
-    last_unordered_seqno: BTreeMap<Uuid, i64>,
+    last_unordered_seqno: VecMap<Uuid, i64>,
 }
 
 /// The state that is reset at each view change.
@@ -235,7 +235,7 @@ impl UniformDelivery {
 }
 
 /// Returns the position that `of` has reported in `view`, if any.
-fn progress(reports: &BTreeMap<Uuid, ViewAndSeqno>, of: Uuid, view: &View) -> Option<i64> {
+fn progress(reports: &VecMap<Uuid, ViewAndSeqno>, of: Uuid, view: &View) -> Option<i64> {
     reports.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
 }
 

@@ -5,12 +5,11 @@
 //! those. An age is therefore never too low, and too high by at most the time between two reports.
 
 use crate::stack::query::Unstable;
-use crate::{ReferenceDigest, Time, Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{ReferenceDigest, Time, Uuid, VecMap, View};
 
 /// The unstable multicasts of each sender.
 #[derive(Debug, Default)]
-pub(super) struct UnstableAges(BTreeMap<Uuid, UnstableAge>);
+pub(super) struct UnstableAges(VecMap<Uuid, UnstableAge>);
 
 /// The unstable multicasts of one sender.
 #[derive(Debug)]

@@ -41,10 +41,9 @@ use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Cx, Dir, DropReason, Duration, Event, Facility, Flow, FlowEvent, Group, Interests,
     MembershipEvent, Message, MessageRun, Mutant, Protocol, Query, ReferenceDigest, Replied,
-    RunFlow, Spec, StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, View, ViewId,
+    RunFlow, Spec, StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, VecMap, View, ViewId,
 };
 use ages::UnstableAges;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use round::Round;
@@ -119,7 +118,7 @@ pub struct Stable {
     /// The age of each sender's oldest unstable multicast.
     ages: UnstableAges,
     /// When the last vector was most recently resent to each member.
-    resent_at: BTreeMap<Uuid, Time>,
+    resent_at: VecMap<Uuid, Time>,
     counters: Counters,
 }
 

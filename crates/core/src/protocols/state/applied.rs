@@ -9,8 +9,7 @@
 //! [sequencer]: crate::protocols::sequencer
 
 use crate::types::capabilities;
-use crate::{Uuid, View};
-use alloc::collections::BTreeMap;
+use crate::{Uuid, VecMap, View};
 use alloc::vec::Vec;
 
 /// Maximum number of former members whose seqnos are retained.
@@ -20,7 +19,7 @@ const MAX_FORMER: usize = 64;
 /// seqnos do not arrive in order.
 #[derive(Debug, Default)]
 pub(super) struct AppliedOrderedSeqnos {
-    senders: BTreeMap<Uuid, Sender>,
+    senders: VecMap<Uuid, Sender>,
 }
 
 #[derive(Debug, Default)]

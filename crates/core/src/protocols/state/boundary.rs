@@ -14,9 +14,8 @@ use crate::types::capabilities;
 use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Extension, SeqnoPair};
-use crate::{Cx, Digest, Message, Query, Uuid};
+use crate::{Cx, Digest, Message, Query, Uuid, VecMap};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -87,7 +86,7 @@ impl SnapshotBoundary {
 /// For each multicast stream, the seqno of the first fragment of its oldest incomplete message. If
 /// that fragment was repeated, its latest copy counts.
 #[derive(Debug, Default)]
-pub(super) struct PartialMessages(BTreeMap<Uuid, i64>);
+pub(super) struct PartialMessages(VecMap<Uuid, i64>);
 
 impl PartialMessages {
     /// The most entries in a request, whose headers must fit into one packet.
@@ -130,7 +129,7 @@ pub(super) struct DeliveryProgress {
     former: Vec<(Uuid, i64)>,
     /// The fragmented multicasts that this member has received only in part, identified as in
     /// `PartialMessages`.
-    incomplete: BTreeMap<Uuid, i64>,
+    incomplete: VecMap<Uuid, i64>,
     /// Whether an out-of-band (OOB) message was delivered before earlier messages of its sender, so
     /// that its seqno is above the one in `delivered`.
     oob_out_of_order: bool,

@@ -7,8 +7,8 @@ use crate::types::route::route_kind;
 use crate::types::state_contents::{Contents, Inclusion};
 use crate::wire::route::RouteKind;
 use crate::wire::{Hints, SeqnoPair};
-use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Uuid, ViewChange};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Uuid, VecMap, ViewChange};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// Minimum cost of a message without flow control, in bytes, so that empty messages are bounded
@@ -66,8 +66,8 @@ impl FetchBuffer {
     }
 
     /// Returns the highest held seqno of each sender.
-    pub(super) fn highest(&self) -> BTreeMap<Uuid, i64> {
-        let mut highest = BTreeMap::new();
+    pub(super) fn highest(&self) -> VecMap<Uuid, i64> {
+        let mut highest = VecMap::new();
         for item in &self.items {
             let Item::Messages(batch) = item else { continue };
             for (of, n) in batch.messages().iter().filter_map(|m| m.numbered(batch.src)) {
@@ -117,7 +117,7 @@ pub(super) struct FetchedStateFilter {
     /// Whether a state has been fetched.
     pub(super) has_state: bool,
     /// The highest seqno in the state, for each sender whose messages are still filtered.
-    highest_in_state: BTreeMap<Uuid, i64>,
+    highest_in_state: VecMap<Uuid, i64>,
     /// Senders from which a regular message beyond the state arrived in this turn.
     caught_up_senders: Vec<Uuid>,
     /// The totally ordered messages that were applied, by their original senders' seqnos.

@@ -26,7 +26,7 @@ use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Extension};
 use crate::{
     AppEvent, Cx, Digest, Dir, DropReason, Message, Mutant, Query, SendRefusal, SendToken,
-    StabilityEvent, Time, Trace, Uuid, View,
+    StabilityEvent, Time, Trace, Uuid, VecMap, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -52,10 +52,10 @@ const MAX_EXEMPT: usize = 2_000_000;
 #[derive(Debug, Default)]
 pub(super) struct ProviderRequests {
     /// The progress of each requester's pending request.
-    pub(super) open: BTreeMap<Uuid, RequestPhase>,
+    pub(super) open: VecMap<Uuid, RequestPhase>,
     /// The id of the latest fetch attempt seen from each requester, if it is an rgroups
     /// member.
-    pub(super) attempts: BTreeMap<Uuid, u64>,
+    pub(super) attempts: VecMap<Uuid, u64>,
     /// State messages that still wait for flow-control credit, keyed by request id, with the
     /// requester and the token that completes the application's send.
     sending: BTreeMap<u64, (Uuid, Option<SendToken>)>,

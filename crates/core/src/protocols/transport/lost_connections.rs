@@ -8,8 +8,7 @@ use crate::protocols::failure::report_suspects;
 use crate::stack::event::{FailureEvent, MembershipEvent};
 use crate::stack::net::without_scope;
 use crate::types::suspicion::Evidence;
-use crate::{Cx, Dir, Duration, Event, Suspicion, Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Dir, Duration, Event, Suspicion, Time, Uuid, VecMap};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -19,9 +18,9 @@ const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// The members whose connection has broken and has not been replaced.
 #[derive(Debug, Default)]
 pub(super) struct LostConnections {
-    suspects: BTreeMap<Uuid, Suspicion>,
+    suspects: VecMap<Uuid, Suspicion>,
     /// When the broken connection to each member was replaced.
-    replaced_at: BTreeMap<Uuid, Time>,
+    replaced_at: VecMap<Uuid, Time>,
     /// Whether this member is leaving, so that others may close their connections to it.
     is_leaving: bool,
 }

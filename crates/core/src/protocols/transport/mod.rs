@@ -36,10 +36,9 @@ use crate::wire::{Address, FrameWriter, ProtId};
 use crate::{
     Cx, Dir, DiscoveryEvent, Event, Facility, Flow, Group, Interests, MembershipEvent, Message,
     MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic,
-    Uuid, View,
+    Uuid, VecMap, View,
 };
 use crate::{FailureEvent, FlowEvent, FlushEvent, GroupChange, Priority};
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 
 use bundler::{Bundler, ClosedFrame, Target};
@@ -82,7 +81,7 @@ pub struct Transport {
     /// previous view.
     view: Option<Arc<View>>,
     /// Departed members and the time they left. Entries expire after [`LEAVE_GRACE`].
-    departed: BTreeMap<Uuid, Time>,
+    departed: VecMap<Uuid, Time>,
     foreign: foreign::ForeignPackets,
     counters: Counters,
 }
@@ -126,7 +125,7 @@ impl Transport {
 
             unresolved: UnresolvedQueues::default(),
             view: None,
-            departed: BTreeMap::new(),
+            departed: VecMap::new(),
             foreign: foreign::ForeignPackets::default(),
             counters: Counters::default(),
         }

@@ -3,19 +3,19 @@
 //! The queues are bounded in messages, bytes and age. Messages beyond a bound are dropped and
 //! counted, and the reliable protocols retransmit them.
 
-use crate::{Message, Time, Uuid};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Message, Time, Uuid, VecMap};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The unicasts that wait for a physical address, in one queue per destination member.
 #[derive(Debug, Default)]
 pub(super) struct UnresolvedQueues {
-    queues: BTreeMap<Uuid, Queue>,
+    queues: VecMap<Uuid, Queue>,
     /// For each member that was skipped by a multicast because its address is unknown, the time of
     /// the last lookup. This occurs only without IP multicast, where a multicast is sent to each
     /// member separately. Such multicasts are not queued.
-    last_multicast_lookup: BTreeMap<Uuid, Time>,
+    last_multicast_lookup: VecMap<Uuid, Time>,
 }
 
 #[derive(Debug, Default)]

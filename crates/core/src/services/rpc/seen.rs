@@ -5,8 +5,8 @@
 //! The last [`WINDOW`] ids are therefore retained, and any older id counts as seen. Such a late
 //! request is not executed, and its RPC times out at the caller.
 
-use crate::{Uuid, View};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Uuid, VecMap, View};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// The number of request ids retained per caller.
@@ -18,9 +18,9 @@ const MAX_FORMER: usize = 256;
 /// The request ids seen from all callers.
 #[derive(Debug, Default)]
 pub(crate) struct RequestDeduplicator {
-    callers: BTreeMap<Uuid, SeenIds>,
+    callers: VecMap<Uuid, SeenIds>,
     /// The highest request id of each departed caller.
-    former: BTreeMap<Uuid, i64>,
+    former: VecMap<Uuid, i64>,
     /// The keys of `former`, in order of departure.
     left: VecDeque<Uuid>,
 }

@@ -28,6 +28,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::task::{JoinSet, LocalSet, spawn_local};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 /// The number of tasks that call the channel concurrently.
 const CALLERS: u64 = 2;
@@ -84,7 +86,8 @@ pub(crate) fn main(setup: &str) -> Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     let filter = std::env::var("RGROUPS_LOG").unwrap_or_else(|_| "info".to_owned());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    tracing_subscriber::registry().with(filter.parse::<Targets>()?).with(log).init();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = LocalSet::new().block_on(&runtime, run(serde_json::from_str(setup)?));
     runtime.shutdown_background();

@@ -23,7 +23,9 @@ use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::types::send::SendRequest;
 use rgroups_core::wire::route::{Route, RouteControl, RouteKind, RouteOffset, WaitStatus};
 use rgroups_core::wire::{self, Body, Header, ProtId, header::ForkHeader};
-use rgroups_core::{Command, Consumed, OpId, OpResult, Pool, Query, SendRefusal, Time, Uuid, View};
+use rgroups_core::{
+    Command, Consumed, OpId, OpResult, Pool, Query, SendRefusal, Time, Uuid, VecMap, View,
+};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -455,7 +457,7 @@ impl Backpressure {
 /// Returns the operations that have been pending in the stack for [`CHECK_INTERVAL`].
 fn waits_in_stack(now: Time, node: &Node, pending: &Pending) -> Waits {
     let mut waits = Waits::new();
-    let mut blockers = BTreeMap::new();
+    let mut blockers = VecMap::new();
     for (op, open) in pending.iter().filter(|(_, open)| now.since(open.since) >= CHECK_INTERVAL) {
         let dest = open.waiter.dest;
         let wait =

@@ -1,7 +1,7 @@
 //! The wait-for graph of a group: which readers cannot send until other readers read on.
 
-use rgroups_core::Uuid;
 use rgroups_core::wire::route::{BlockedReader, Route, WaitStatus};
+use rgroups_core::{Uuid, VecMap};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A member, and the index of a reader in its status.
@@ -9,7 +9,7 @@ pub(super) type Node = (Uuid, usize);
 
 /// The latest non-empty status of each member, including this one.
 #[derive(Debug, Default)]
-pub(super) struct WaitGraph(pub(super) BTreeMap<Uuid, WaitStatus>);
+pub(super) struct WaitGraph(pub(super) VecMap<Uuid, WaitStatus>);
 
 /// How a paused route counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl WaitGraph {
 
     /// Returns a shortest cycle through `start`, beginning with it.
     pub(super) fn cycle(&self, start: Node, pauses: Pauses) -> Option<Vec<Node>> {
-        let mut reached_from = BTreeMap::new();
+        let mut reached_from = VecMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
             for next in self.successors(node, pauses) {

@@ -6,7 +6,7 @@ use crate::driver::task_id::TaskId;
 use rgroups_core::node::Node;
 use rgroups_core::stack::size::TOTAL_ORDER_OVERHEAD;
 use rgroups_core::wire::route::{BlockedReader, Route, WaitStatus};
-use rgroups_core::{OpId, Pool, Query, Uuid};
+use rgroups_core::{OpId, Pool, Query, Uuid, VecMap};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl<'a> LocalWaits<'a> {
         let has_total_order = stack.ask(|reply| Query::Sequencer(reply)).is_some();
         let mut local = Self::default();
         // The backlog of each route at its slowest reader, and at its slowest blocked reader.
-        let mut backlogs = BTreeMap::<Source, BTreeMap<&Route, (u64, u64)>>::new();
+        let mut backlogs = VecMap::<Source, BTreeMap<&Route, (u64, u64)>>::new();
         for inbox in inboxes {
             let backlog = inbox.backlog();
             let mut senders: Vec<Uuid> = backlog.iter().map(|((member, _), _)| *member).collect();

@@ -11,7 +11,7 @@ use rgroups_core::protocols::flow::{MfcConfig, SlowMember, UfcConfig};
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::wire::route::{Route, RouteOffset};
-use rgroups_core::{Uuid, View};
+use rgroups_core::{Uuid, VecMap, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ struct Window {
     /// The value of `sent` at the last probe.
     probed: u64,
     /// The offset that each receiver has reported.
-    reported: BTreeMap<Uuid, u64>,
+    reported: VecMap<Uuid, u64>,
     /// The offset up to which all receivers have consumed.
     consumed: u64,
     /// Whether a message did not fit since the last [`RouteWindows::repeat_probes`].
@@ -64,7 +64,7 @@ impl Window {
 /// The route windows of a sender.
 #[derive(Debug, Default)]
 pub(crate) struct RouteWindows {
-    windows: BTreeMap<Route, BTreeMap<Dest, Window>>,
+    windows: BTreeMap<Route, VecMap<Dest, Window>>,
     last_number: u64,
     pub(super) members: Arc<[Uuid]>,
     has_total_order: bool,
@@ -141,7 +141,7 @@ impl RouteWindows {
         }
         self.last_number += 1;
         let number = self.last_number;
-        let reported = BTreeMap::new();
+        let reported = VecMap::new();
         let mut window = Window { number, sent, probed: 0, reported, consumed: 0, was_full: false };
         if cost >= size / PROBES_PER_WINDOW {
             self.probes.push(window.probe(route, dest));
@@ -152,7 +152,7 @@ impl RouteWindows {
     /// Forgets half of the routes. The next report on such a route counts its backlog again.
     fn forget_idle_routes(&mut self) {
         let outstanding =
-            |all: &BTreeMap<Dest, Window>| all.values().map(|w| w.sent - w.consumed).sum::<u64>();
+            |all: &VecMap<Dest, Window>| all.values().map(|w| w.sent - w.consumed).sum::<u64>();
         let mut amounts: Vec<u64> = self.windows.values().map(outstanding).collect();
         let (_, median, _) = amounts.select_nth_unstable(MAX_ROUTES / 2);
         self.windows.retain(|_, all| outstanding(all) > *median);

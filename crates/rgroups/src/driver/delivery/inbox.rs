@@ -21,8 +21,8 @@ use rgroups_core::services::rpc::{CallAnswer, Failure};
 use rgroups_core::types::capabilities;
 use rgroups_core::wire::Flags;
 use rgroups_core::wire::route::{Route, RouteKind};
-use rgroups_core::{Consumed, Disposition, MessageBatch, Pool, Time, Uuid};
-use std::collections::{BTreeMap, VecDeque};
+use rgroups_core::{Consumed, Disposition, MessageBatch, Pool, Time, Uuid, VecMap};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Poll, Waker};
@@ -115,9 +115,9 @@ struct State {
     /// The part of `bytes` that is exempt from flow control.
     exempt: u64,
     /// The part of `exempt` that is reliable, by sender.
-    exempt_reliable: BTreeMap<Uuid, u64>,
+    exempt_reliable: VecMap<Uuid, u64>,
     /// The weight of the unconsumed messages, whether still queued or not.
-    backlog: BTreeMap<Source, u64>,
+    backlog: VecMap<Source, u64>,
     /// The total weight of the consumed messages.
     consumed: u64,
     overflow: Overflow,

@@ -14,8 +14,7 @@ use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::types::route::{frame_of, named_route};
 use rgroups_core::wire::route::{Route, RouteControl, RouteFrame, RouteKind, same_route_len};
 use rgroups_core::wire::{Body, ProtId};
-use rgroups_core::{Consumed, Disposition, Message, MessageBatch, MessageList, Time, Uuid};
-use std::collections::BTreeMap;
+use rgroups_core::{Consumed, Disposition, Message, MessageBatch, MessageList, Time, Uuid, VecMap};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -49,7 +48,7 @@ pub(crate) struct Router {
     wakers: Vec<Waker>,
     next_warning: Time,
     /// The classes of skipped messages, each with the time of its next warning.
-    skipped_classes: BTreeMap<Class, Time>,
+    skipped_classes: VecMap<Class, Time>,
 }
 
 impl Router {
@@ -64,7 +63,7 @@ impl Router {
             key: Vec::new(),
             wakers: Vec::new(),
             next_warning: Time::ZERO,
-            skipped_classes: BTreeMap::new(),
+            skipped_classes: VecMap::new(),
         }
     }
 

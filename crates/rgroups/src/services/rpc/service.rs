@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested, Respond};
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
-use rgroups_core::{Notice, ServiceRequest, Time};
+use rgroups_core::{Notice, ServiceRequest, Time, VecMap};
 use tokio::sync::oneshot;
 
 use super::dispatcher::Dispatcher;
@@ -159,7 +159,7 @@ pub(super) struct Executor {
 #[derive(Debug, Default)]
 struct Handlers {
     named: BTreeMap<String, Arc<Dispatcher>>,
-    numbered: BTreeMap<i16, Arc<Dispatcher>>,
+    numbered: VecMap<i16, Arc<Dispatcher>>,
     /// Closes when the application's runtime shuts down and drops the task that holds the receiver.
     runtime_sentinel: Option<oneshot::Sender<()>>,
 }

@@ -4,7 +4,7 @@
 
 use super::super::{Invariant, Violation, tally};
 use crate::history::{EventKind, History};
-use rgroups_core::{Pool, Time, Trace, Uuid, ViewId};
+use rgroups_core::{Pool, Time, Trace, Uuid, VecMap, ViewId};
 use std::collections::BTreeMap;
 
 /// A grant that was sent.
@@ -61,7 +61,7 @@ pub(super) fn match_grants(h: &History) -> (Grants, Vec<Violation>) {
 pub(super) fn from_non_members(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     for incarnation in h.all_incarnations() {
-        let views: BTreeMap<ViewId, _> =
+        let views: VecMap<ViewId, _> =
             h.views_of(incarnation).into_iter().map(|(_, v)| (v.id, v)).collect();
         let mut current = None;
         for (_, f) in h.entries_of(incarnation) {

@@ -8,20 +8,20 @@ use super::super::Conditions;
 use super::meter::MIN_MESSAGE_COST;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
-use rgroups_core::{OpResult, Pool, Time, Uuid, View};
-use std::collections::{BTreeMap, BTreeSet};
+use rgroups_core::{OpResult, Pool, Time, Uuid, VecMap, View};
+use std::collections::BTreeSet;
 
 /// All messages of a run that were not refused.
 pub(super) struct SendCosts<'a> {
     h: &'a History,
     frag_size: u64,
     path_fragments: bool,
-    sent: BTreeMap<Incarnation, BTreeSet<MessageId>>,
+    sent: VecMap<Incarnation, BTreeSet<MessageId>>,
 }
 
 impl<'a> SendCosts<'a> {
     pub(super) fn new(h: &'a History, c: &Conditions) -> Self {
-        let mut sent: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
+        let mut sent: VecMap<Incarnation, BTreeSet<MessageId>> = VecMap::new();
         for f in &h.entries {
             match (&f.event, f.incarnation) {
                 (EventKind::Sent(m), Some(incarnation)) => {

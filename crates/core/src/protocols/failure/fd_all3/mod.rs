@@ -28,9 +28,9 @@ use crate::wire::header::NakAckHeader;
 use crate::wire::{Address, Body, Extension, Header, Message as WireMessage, ProtId};
 use crate::{
     Batch, Cx, Dir, Event, Evidence, FailureEvent, Flow, MembershipEvent, Message, MessageRun,
-    Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+    Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, VecMap, attributes,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use roll_call::RollCall;
@@ -158,11 +158,11 @@ impl Peer {
 #[derive(Debug, Default)]
 pub struct FdAll3 {
     config: HeartbeatSettings,
-    peers: BTreeMap<Uuid, Peer>,
+    peers: VecMap<Uuid, Peer>,
     /// The receivers of this member's heartbeats, if monitoring is sparse.
     monitors: Option<BTreeSet<Uuid>>,
     roll_call: RollCall,
-    suspects: BTreeMap<Uuid, Suspicion>,
+    suspects: VecMap<Uuid, Suspicion>,
     /// Whether this member has multicast in this interval. With sparse monitoring, only the
     /// messages of reliable multicast count.
     multicast_since_tick: bool,

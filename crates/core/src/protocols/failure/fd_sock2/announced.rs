@@ -8,9 +8,8 @@
 use super::{FdSock2, FdSock2Config};
 use crate::wire::header::{FdSock2Header, FdSock2Kind, FdSockCache, FdSockHeader};
 use crate::wire::{Address, Body, Decode, Encode, Header, IpAddress, Message, ProtId};
-use crate::{Cx, DropReason, Uuid, attributes};
+use crate::{Cx, DropReason, Uuid, VecMap, attributes};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
@@ -52,7 +51,7 @@ impl FdSock2 {
             connect_timeout: config.sock_conn_timeout,
             ..FdSock2Config::default()
         };
-        let announced = AnnouncedPorts { external_addr, external_port, known: BTreeMap::new() };
+        let announced = AnnouncedPorts { external_addr, external_port, known: VecMap::new() };
         Self { announced: Some(announced), ..Self::new(ring) }
     }
 }
@@ -62,7 +61,7 @@ impl FdSock2 {
 pub(super) struct AnnouncedPorts {
     external_addr: Option<IpAddr>,
     external_port: u16,
-    known: BTreeMap<Uuid, SocketAddr>,
+    known: VecMap<Uuid, SocketAddr>,
 }
 
 impl AnnouncedPorts {

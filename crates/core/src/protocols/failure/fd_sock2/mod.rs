@@ -47,10 +47,11 @@ use crate::wire::{
 };
 use crate::{
     Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent, Flow, Group,
-    MembershipEvent, Purpose, Query, Replied, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+    MembershipEvent, Purpose, Query, Replied, Suspicion, Time, TimerKey, Trace, Uuid, VecMap,
+    attributes,
 };
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use announced::AnnouncedPorts;
 use bytes::Bytes;
@@ -123,14 +124,14 @@ pub struct FdSock2 {
     searches: Vec<PortScan>,
     /// The first suspicion of each suspected member, from any accuser. Contains only members of the
     /// view.
-    suspects: BTreeMap<Uuid, Suspicion>,
+    suspects: VecMap<Uuid, Suspicion>,
     /// Members that this member has suspected or skipped in the ring. They are announced repeatedly
     /// until the view changes.
     accused: BTreeSet<Uuid>,
     /// Members that were found alive after a suspicion.
-    cleared: BTreeMap<Uuid, SuspicionBackoff>,
+    cleared: VecMap<Uuid, SuspicionBackoff>,
     /// What is known about the monitor port of each member.
-    ports: BTreeMap<Uuid, PortHistory>,
+    ports: VecMap<Uuid, PortHistory>,
     /// Whether this member's connections pass through a proxy on its host.
     is_behind_proxy: bool,
     /// Whether the neighbour's connection broke and all other members then refused. The cause is

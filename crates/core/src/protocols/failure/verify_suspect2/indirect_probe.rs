@@ -7,8 +7,7 @@
 use super::{VerifySuspect2, probe};
 use crate::types::capabilities;
 use crate::wire::{Extension, Message};
-use crate::{Cx, DropReason, Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Cx, DropReason, Time, Uuid, VecMap};
 use alloc::vec::Vec;
 
 /// Number of members asked to probe a suspect. A single one may be busy, or behind the same faulty
@@ -19,7 +18,7 @@ pub(super) const HELPERS: usize = 3;
 /// their request. Suspects and requesters are members of the view.
 #[derive(Debug, Default)]
 pub(super) struct IndirectProbes {
-    requesters_by_suspect: BTreeMap<Uuid, BTreeMap<Uuid, Time>>,
+    requesters_by_suspect: VecMap<Uuid, VecMap<Uuid, Time>>,
 }
 
 impl IndirectProbes {

@@ -32,9 +32,9 @@ use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
     Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Mutant,
-    Query, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+    Query, Suspicion, Time, TimerKey, Trace, Uuid, VecMap, attributes,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use doubt::{Doubt, LocalHealth};
@@ -133,16 +133,16 @@ impl Suspect {
 #[derive(Debug, Default)]
 pub struct VerifySuspect2 {
     config: Verification,
-    suspects: BTreeMap<Uuid, Suspect>,
+    suspects: VecMap<Uuid, Suspect>,
     /// The suspects that were passed up and are still in the view. This member may no longer be the
     /// one to exclude them, so they are probed until GMS can be told that they are alive.
     reported: BTreeSet<Uuid>,
     /// The probes that this member runs on behalf of other members.
     helper: IndirectProbes,
     /// The members that do not respond to this one, although it does not act on suspicions.
-    link_checks: BTreeMap<Uuid, LinkCheck>,
+    link_checks: VecMap<Uuid, LinkCheck>,
     /// The members that were recently removed for a failed link.
-    quarantined: BTreeMap<Uuid, Quarantine>,
+    quarantined: VecMap<Uuid, Quarantine>,
     /// The number of suspicions that were confirmed and passed up.
     verified: u64,
     /// The number of suspects that responded.

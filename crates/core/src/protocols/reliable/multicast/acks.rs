@@ -24,9 +24,8 @@ use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Flags, Header};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, MessageRun,
-    Pool, Query, SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
+    Pool, Query, SendRefusal, StabilityEvent, Time, Trace, Uuid, VecMap, View, wire,
 };
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// The sequence number up to which a receiver needs no message.
@@ -49,7 +48,7 @@ impl Position {
 pub(super) struct Acks {
     capacity: Capacity,
     /// The position of each other member of the view.
-    table: BTreeMap<Uuid, Position>,
+    table: VecMap<Uuid, Position>,
     /// The consumption of this member's loopback messages.
     loopback_tracker: AckTracker,
     /// The multicasts that wait for window capacity.

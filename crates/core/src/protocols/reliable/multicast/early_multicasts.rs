@@ -7,8 +7,8 @@
 use super::super::payload_arena::PayloadArena;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, DropReason, Uuid};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::{Batch, Cx, DropReason, Uuid, VecMap};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// Maximum number of queued messages from all senders.
@@ -21,7 +21,7 @@ const MAX_BYTES: usize = 8_000_000;
 pub(super) struct EarlyMulticasts {
     batches: Vec<Batch>,
     /// Number of queued messages by sender.
-    per_sender: BTreeMap<Uuid, usize>,
+    per_sender: VecMap<Uuid, usize>,
     bytes: usize,
     messages: usize,
 }
@@ -77,7 +77,7 @@ impl EarlyMulticasts {
 /// it joins again, its sequence numbers restart at 1, and the old ones would be requested in vain.
 #[derive(Debug, Default)]
 pub(super) struct NonMembers {
-    highest: BTreeMap<Uuid, i64>,
+    highest: VecMap<Uuid, i64>,
     /// Former members and their delivered watermarks, oldest first.
     former: VecDeque<(Uuid, i64)>,
 }

@@ -12,13 +12,13 @@ use super::ReliableMulticast;
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
 use crate::wire::Extension;
-use crate::{Cx, DropReason, Group, Message, Priority, Query, Uuid, wire};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Cx, DropReason, Group, Message, Priority, Query, Uuid, VecMap, wire};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The unconfirmed streams, by sender: this member and the sequencer.
 #[derive(Debug)]
-pub(super) struct LeaveAck(BTreeMap<Uuid, Unconfirmed>);
+pub(super) struct LeaveAck(VecMap<Uuid, Unconfirmed>);
 
 /// The members that have not confirmed a stream up to `last`.
 #[derive(Debug)]
@@ -64,13 +64,14 @@ impl ReliableMulticast {
                 awaited: cx.group().members().iter().copied().filter(asked).collect(),
             }
         };
-        let mut streams = BTreeMap::new();
+        let mut streams = VecMap::new();
         let last = self.send_state.window.received();
         if self.send_state.window.low() != last {
             streams.insert(local, up_to(last, local));
         }
         if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
-            && let Some((id, sender)) = sequencer.and_then(|m| self.senders.get_key_value(&m))
+            && let Some(id) = &sequencer
+            && let Some(sender) = self.senders.get(id)
         {
             streams.insert(*id, up_to(sender.window.delivered(), *id));
         }

@@ -43,10 +43,9 @@ use crate::wire::header::NakAckHeader;
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FrequentEvents, Group, Interests, Message,
-    MessageRun, Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
+    MessageRun, Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid, VecMap,
 };
 use acks::Acks;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use announce::{ANNOUNCE, REPEAT, SendState};
 use config::Purging;
@@ -68,16 +67,16 @@ pub struct ReliableMulticast {
     partly_sent: PartlySentMessages,
     /// The acknowledgement state (NAKACK4 only).
     acks: Option<Acks>,
-    senders: BTreeMap<Uuid, Sender>,
+    senders: VecMap<Uuid, Sender>,
     phase: Phase,
     /// The last known sequence numbers of future and former members.
     non_members: NonMembers,
     /// Per sender, the highest sequence number that any member had received, according to the last
     /// STABLE result.
-    stable_received: BTreeMap<Uuid, digests::StableReceived>,
+    stable_received: VecMap<Uuid, digests::StableReceived>,
     /// If the installed view is a merged view, the sequence number per sender after which delivery
     /// of its multicasts resumed.
-    merged_at: BTreeMap<Uuid, i64>,
+    merged_at: VecMap<Uuid, i64>,
     /// The recent retransmissions by multicast.
     resent: RecentRetransmissions,
     /// Limits the retransmissions per turn.

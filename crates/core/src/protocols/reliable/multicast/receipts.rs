@@ -15,7 +15,7 @@
 use super::ReliableMulticast;
 use crate::types::capabilities;
 use crate::wire::Extension;
-use crate::{AckEvent, Checker, Cx, Dir, Duration, Time, TimerKey, Uuid, ViewChange, wire};
+use crate::{AckEvent, Checker, Cx, Dir, Duration, Time, TimerKey, Uuid, VecMap, ViewChange, wire};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
@@ -36,7 +36,7 @@ const MAX_RECENT: usize = 16;
 /// The receipt requests of this member, and what their responses have shown.
 #[derive(Debug, Default)]
 pub(super) struct Receipts {
-    responders: BTreeMap<Uuid, Responder>,
+    responders: VecMap<Uuid, Responder>,
     /// The seqno that some responder has yet to consume. Requests are sent while it is set.
     awaited: Option<i64>,
     /// The latest multicast requests. A joiner may receive some that precede its view here.

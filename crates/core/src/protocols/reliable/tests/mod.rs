@@ -14,7 +14,7 @@ use crate::testing::test_stack::{TestStack, id, view};
 use crate::wire::{Body, Flags, Hints};
 use crate::{
     AppEvent, Command, Consumed, Duration, Event, MembershipEvent, MessageBatch, Protocol, Query,
-    Rng, Time, Uuid, wire,
+    Rng, Time, Uuid, VecMap, wire,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -201,7 +201,7 @@ impl TestGroup {
         }
     }
 
-    fn windows(&self, i: usize) -> BTreeMap<Uuid, WindowGauge> {
+    fn windows(&self, i: usize) -> VecMap<Uuid, WindowGauge> {
         let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop() else {
             panic!("no reply to the windows query");
         };

@@ -3,8 +3,7 @@
 //! Delivery can start only at the message that is flagged as the first, which the receiver requests
 //! with SEND_FIRST_SEQNO.
 
-use crate::{Message, Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Message, Time, Uuid, VecMap};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -21,7 +20,7 @@ const MAX_TOTAL_BYTES: usize = 32_000_000;
 /// The buffered messages, by peer.
 #[derive(Debug, Default)]
 pub(super) struct EarlyMessages {
-    peers: BTreeMap<Uuid, Waiting>,
+    peers: VecMap<Uuid, Waiting>,
     bytes: usize,
 }
 

@@ -30,9 +30,8 @@ use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, FrequentEvents, Group,
     Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec, Time,
-    TimerKey, Traffic, Uuid, View, wire,
+    TimerKey, Traffic, Uuid, VecMap, View, wire,
 };
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use capacity::Backpressure;
@@ -52,9 +51,9 @@ pub struct ReliableUnicast {
     /// The window limits and backlog (UNICAST4 only).
     backpressure: Option<Backpressure>,
     /// The outgoing connections, by peer.
-    sends: BTreeMap<Uuid, SendConnection>,
+    sends: VecMap<Uuid, SendConnection>,
     /// The incoming connections, by peer.
-    receives: BTreeMap<Uuid, ReceiveConnection>,
+    receives: VecMap<Uuid, ReceiveConnection>,
     /// Messages that arrived before the first message of their connection.
     early_messages: EarlyMessages,
     view: Option<Arc<View>>,

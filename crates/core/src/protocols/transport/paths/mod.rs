@@ -29,8 +29,8 @@ use crate::SocketLimits;
 use crate::stack::net::Route;
 use crate::stack::query::Outstanding;
 use crate::types::capabilities::is_rgroups;
-use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid, VecMap};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use mtu::{BASE_SIZE, MtuDiscovery};
@@ -82,7 +82,7 @@ pub(super) struct Paths {
     /// The other members of the view, without those that a pending view removes.
     receivers: Vec<Uuid>,
     /// A path is created when data is first sent on it.
-    paths: BTreeMap<Uuid, Path>,
+    paths: VecMap<Uuid, Path>,
     multicast_queue: SendQueue,
     /// The members whose unicast queue is not empty.
     backlogged: BTreeSet<Uuid>,

@@ -6,8 +6,7 @@
 
 use super::TrafficKind;
 use super::probe::{Report, Segment};
-use crate::{Cx, Time, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Time, Uuid, VecMap};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -25,8 +24,8 @@ const MAX_PACKET: usize = 1 << 16;
 pub(super) struct Receiver {
     /// The members that have sent a probe, by the source address of their datagrams. A message's
     /// own source is no use here, because any member may retransmit it.
-    senders: BTreeMap<SocketAddr, Sender>,
-    partial: BTreeMap<Uuid, PartialPacket>,
+    senders: VecMap<SocketAddr, Sender>,
+    partial: VecMap<Uuid, PartialPacket>,
 }
 
 #[derive(Debug)]
@@ -41,7 +40,7 @@ struct Sender {
 struct PartialPacket {
     /// The number of the packet, and its number of segments.
     id: (u32, u8),
-    segments: BTreeMap<u8, Bytes>,
+    segments: VecMap<u8, Bytes>,
     since: Time,
 }
 
@@ -87,7 +86,7 @@ impl Receiver {
         let id = (number, segment.count);
         let mut packet = match self.partial.remove(&sender) {
             Some(packet) if packet.id == id => packet,
-            Some(_) | None => PartialPacket { id, segments: BTreeMap::new(), since: now },
+            Some(_) | None => PartialPacket { id, segments: VecMap::new(), since: now },
         };
         packet.segments.insert(segment.index, segment.bytes);
         if packet.segments.values().map(Bytes::len).sum::<usize>() > MAX_PACKET {

@@ -10,8 +10,8 @@
 use super::super::ReliableMulticast;
 use crate::wire::envelope::ranges::is_after;
 use crate::wire::{Extension, Message, SeqnoPair};
-use crate::{Cx, DropReason, Group, Uuid, ViewChange, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::{Cx, DropReason, Group, Uuid, VecMap, ViewChange, ViewId};
+use alloc::collections::BTreeSet;
 
 /// The boundaries of the last synchronous merged view that this member accepted.
 ///
@@ -23,7 +23,7 @@ pub(super) struct Boundaries {
     /// The last sequence number that this member used before the view.
     own_boundary: i64,
     /// The boundaries received, by member.
-    known: BTreeMap<Uuid, i64>,
+    known: VecMap<Uuid, i64>,
     /// The members of other subgroups whose boundary has not arrived.
     missing: BTreeSet<Uuid>,
     /// Whether the view has stopped waiting for `missing`.
@@ -42,7 +42,7 @@ impl Boundaries {
 
     pub(super) fn new(view: &ViewChange, own_boundary: i64) -> Self {
         let missing = view.reunited.iter().copied().collect();
-        Self { view: view.id, own_boundary, known: BTreeMap::new(), missing, timed_out: false }
+        Self { view: view.id, own_boundary, known: VecMap::new(), missing, timed_out: false }
     }
 }
 

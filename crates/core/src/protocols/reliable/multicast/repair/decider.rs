@@ -10,8 +10,7 @@ use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
 use crate::wire::Header;
 use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
-use crate::{Cx, Dir, FlushEvent, Mutant, Uuid};
-use alloc::collections::BTreeMap;
+use crate::{Cx, Dir, FlushEvent, Mutant, Uuid, VecMap};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -78,7 +77,7 @@ impl ReliableMulticast {
         }
         let reports = self.repair.reports.iter().filter(|(_, (id, _))| *id == active.view.id);
         let reports: Vec<(Uuid, &Report)> = reports.map(|(m, (_, r))| (*m, r)).collect();
-        let mut wanted: BTreeMap<(Uuid, Uuid), Vec<i64>> = BTreeMap::new();
+        let mut wanted: VecMap<(Uuid, Uuid), Vec<i64>> = VecMap::new();
         for (of, numbers) in &missing {
             for n in numbers {
                 let retransmitter = decision::pick_retransmitter(&reports, *of, *n, *attempts);
@@ -97,7 +96,7 @@ impl ReliableMulticast {
     }
 
     /// Returns the sequence numbers that remain to be fetched, by excluded member.
-    fn missing(&self) -> BTreeMap<Uuid, Vec<i64>> {
+    fn missing(&self) -> VecMap<Uuid, Vec<i64>> {
         let lacking = |(of, delivery_set): &(Uuid, DeliverySet)| {
             let window = &self.repair.frozen.get(of)?.sender.window;
             let numbers: Vec<i64> = decision::missing_from_window(window, delivery_set).collect();

@@ -45,10 +45,10 @@ use crate::wire::envelope::ranges::is_after;
 use crate::wire::envelope::repair::Report;
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
-    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Time, TimerKey, Trace, Uuid, View,
-    ViewChange, ViewId,
+    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Time, TimerKey, Trace, Uuid, VecMap,
+    View, ViewChange, ViewId,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
 use synchrony::{MulticastGate, SynchronousChange};
@@ -70,12 +70,12 @@ const MAX_VIEWS: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Repair {
     /// The windows of excluded members, retained for survivors that report late.
-    frozen: BTreeMap<Uuid, FrozenWindow>,
+    frozen: VecMap<Uuid, FrozenWindow>,
     /// The repair in progress.
     active: Option<ActiveRepair>,
     /// The latest report of each member. It may concern a view that this member has not accepted
     /// yet.
-    reports: BTreeMap<Uuid, (ViewId, Report)>,
+    reports: VecMap<Uuid, (ViewId, Report)>,
     /// The views that this member has installed while it had frozen windows. Its decisions are
     /// valid for these views.
     installed: BTreeSet<ViewId>,
