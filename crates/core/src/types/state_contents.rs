@@ -6,7 +6,8 @@
 //! that did reach the application.
 
 use crate::wire::envelope::StateContents;
-use crate::{Digest, Uuid, VecMap, View};
+use crate::{Digest, Uuid, View};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// The maximum number of senders that are remembered after they have left the view.
@@ -18,7 +19,7 @@ const MAX_EXTRA_GAPS: usize = 32;
 /// The multicasts that a state contains, by sender and sequence number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    streams: VecMap<Uuid, Stream>,
+    streams: BTreeMap<Uuid, Stream>,
 }
 
 /// How a multicast relates to a state.

@@ -5,6 +5,7 @@
 //! then queues behind those messages. The response lists, for each publisher, the range of messages
 //! that the state contains, and the requester skips up to its end.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
-use rgroups_core::{Command, Notice, OpResult, Time, Uuid, VecMap};
+use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -44,7 +45,7 @@ struct Extent {
     last: i64,
 }
 
-type Extents = VecMap<Uuid, Extent>;
+type Extents = BTreeMap<Uuid, Extent>;
 
 /// How a message relates to the fetched state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,13 +64,13 @@ pub(super) enum Inclusion {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The extent of each publisher, and the value of `reads` when it last grew.
-    applied: VecMap<Uuid, (Extent, u64)>,
+    applied: BTreeMap<Uuid, (Extent, u64)>,
     reads: u64,
     /// The extents of a fetched state that the stream has not passed yet.
     fetched: Extents,
     /// The position of each publisher below which missing messages have been reported. It outlives a
     /// fetch, so that an application that fetches after each gap makes progress.
-    reported: VecMap<Uuid, i64>,
+    reported: BTreeMap<Uuid, i64>,
 }
 
 impl Progress {
