@@ -162,3 +162,21 @@ fn unfinished_work_is_reported_at_rest() {
     }
     assert!(cluster.inconsistent.is_empty());
 }
+
+#[test]
+fn purge_before_a_merged_view_ignores_reunited_members() {
+    let mut cluster = Cluster::new(Settings::new(1, StackPlan::udp()));
+    cluster.form(&["A", "B"]);
+    let [a, b] = ["A", "B"].map(|name| cluster.history.id(cluster.incarnation(name).unwrap()));
+    let subgroups = [View::new(8, a, [a]), View::new(8, b, [b])].into();
+    let merged = Arc::new(View { subgroups, ..View::new(9, a, [a, b]) });
+    let reached = rgroups_core::Trace::ViewReachedLayer { layer: 1, view: merged.id };
+    let process = cluster.members[0].process.as_mut().unwrap();
+    process.node.stack_mut().inject_change(rgroups_core::GroupChange::View(Some(merged)));
+    let purger = process.incarnation;
+
+    // The stack already has the view when the traces of the turn are read.
+    assert_eq!(cluster.lagging_members(purger, a, 100), []);
+    cluster.record(Some(purger), EventKind::Trace(reached));
+    assert_eq!(cluster.lagging_members(purger, a, 100).len(), 1);
+}

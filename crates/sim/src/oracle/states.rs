@@ -467,6 +467,27 @@ mod tests {
     }
 
     #[test]
+    fn message_undone_by_a_state_must_be_reported() {
+        for (reported, expected) in [(false, &[Invariant::ConsistentState][..]), (true, &[])] {
+            let mut h = three_members_in_one_view();
+            let m = send(&mut h, A, None);
+            deliver(&mut h, B, m);
+            push(&mut h, B, EventKind::StateFetchStarted(OpId(1), Duration::from_secs(1)));
+            push(&mut h, A, EventKind::StateRequested(id(B)));
+            push(&mut h, B, EventKind::StateApplied([].into()));
+            let result = StateTransferResult::Received(id(A), 0);
+            push(&mut h, B, EventKind::StateFetched(OpId(1), result));
+            deliver(&mut h, A, m);
+            if reported {
+                let report = Trace::MissingFromState { from: id(A), count: 1 };
+                push(&mut h, B, EventKind::Trace(report));
+            }
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(names(&check(&h, true)), expected);
+        }
+    }
+
+    #[test]
     fn later_state_does_not_hide_a_gap() {
         for (overtaken, expected) in [(true, &[Invariant::ConsistentState][..]), (false, &[])] {
             let found = lacks_one(|h| {

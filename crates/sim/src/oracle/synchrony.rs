@@ -338,7 +338,7 @@ fn delivery_mismatch(
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{conditions, deliver, names, push, send};
+    use super::super::fixtures::{conditions, deliver, names, now, push, push_at, send};
     use super::*;
     use crate::network::Host;
     use rgroups_core::Uuid;
@@ -406,6 +406,59 @@ mod tests {
             push(&mut h, C, EventKind::Trace(Trace::NotSynchronous { view }));
             all_install(&mut h, 4);
             assert_eq!(found(&h), expected);
+        }
+    }
+
+    /// Returns view 4, which merges C with A and B.
+    fn merged_view(h: &History) -> Arc<View> {
+        let [a, b, c] = [A, B, C].map(|member| h.id(member));
+        let subgroups = [View::new(3, a, [a, b]), View::new(3, c, [c])].into();
+        Arc::new(View { subgroups, ..View::new(4, a, [a, b, c]) })
+    }
+
+    #[test]
+    fn fragments_across_an_unsynchronized_merge_are_exempt() {
+        let missed_by_c = |size: usize, warned: bool| {
+            let mut h = three_synchronous_members();
+            let m = send(&mut h, A, None);
+            h.messages[m.0 as usize].size = size;
+            let merged = merged_view(&h);
+            if warned {
+                push(&mut h, C, EventKind::Trace(Trace::NotSynchronous { view: merged.id }));
+            }
+            for member in [A, B, C] {
+                push(&mut h, member, EventKind::View(Arc::clone(&merged)));
+            }
+            all_install(&mut h, 5);
+            deliver(&mut h, A, m);
+            deliver(&mut h, B, m);
+            all_install(&mut h, 6);
+            names(&check(&h, &conditions()))
+        };
+        let frag_size = conditions().frag_size as usize;
+        assert!(missed_by_c(frag_size + 1, true).is_empty());
+        assert_eq!(missed_by_c(frag_size, true), [Invariant::ViewSynchrony]);
+        assert_eq!(missed_by_c(frag_size + 1, false), [Invariant::ViewSynchrony]);
+    }
+
+    #[test]
+    fn traces_order_a_warning_and_a_view_of_one_turn() {
+        // With total order, only a warning that follows the merged view is exempt.
+        for (view_first, expected) in [(false, &[Invariant::ViewSynchrony][..]), (true, &[])] {
+            let mut h = three_synchronous_members();
+            let merged = merged_view(&h);
+            let reached = Trace::ViewReachedLayer { layer: 10, view: merged.id };
+            let warning = Trace::NotSynchronous { view: merged.id };
+            let traces = if view_first { [reached, warning] } else { [warning, reached] };
+            let turn = now(&h);
+            for trace in traces {
+                push_at(&mut h, turn, Some(C), EventKind::Trace(trace));
+            }
+            for member in [A, B, C] {
+                push_at(&mut h, turn, Some(member), EventKind::View(Arc::clone(&merged)));
+            }
+            let ordered = Conditions { ordered: true, ..conditions() };
+            assert_eq!(names(&check_events(&h, &ordered)), expected);
         }
     }
 

@@ -357,6 +357,7 @@ fn packets(h: &History) -> Vec<Violation> {
 mod tests {
     use super::super::fixtures::*;
     use super::*;
+    use crate::oracle::WindowCapacity;
     use rgroups_core::types::send::SendRefusal;
 
     fn found(h: &History) -> Vec<Invariant> {
@@ -436,6 +437,28 @@ mod tests {
         assert!(resent(7).is_empty());
         assert_eq!(resent(8), [Invariant::BoundedResends]);
         assert_eq!(resent(4), [Invariant::BoundedResends]);
+    }
+
+    #[test]
+    fn retransmissions_after_a_control_burst_are_exempt() {
+        let dropped_after = |delay: Duration| {
+            let mut h = three_members_in_one_view();
+            send_seqnos(&mut h, 1..=9);
+            let burst = Time::ZERO + Duration::from_secs(10);
+            let control = Trace::Control { to: None, bytes: 100 };
+            push_at(&mut h, burst, Some(A), EventKind::Trace(control));
+            let dropped = Trace::Dropped { why: DropReason::OverLimit, from: Some(id(A)) };
+            push_at(&mut h, burst + delay, Some(B), EventKind::Trace(dropped));
+            for _ in 0..2 {
+                let event = Trace::Retransmitted { to: Some(id(B)), of: id(A), seqno: 9 };
+                push(&mut h, A, EventKind::Trace(event));
+            }
+            phase(&mut h, Phase::End);
+            let windows = Some(WindowCapacity { messages: 8, bytes: 1_000 });
+            names(&check(&h, &Conditions { windows, ..conditions() }))
+        };
+        assert!(dropped_after(JOIN_GRACE - Duration::from_millis(1)).is_empty());
+        assert_eq!(dropped_after(JOIN_GRACE), [Invariant::BoundedResends]);
     }
 
     fn request_range(h: &mut History, range: (i64, i64), delivered: i64) {

@@ -2,13 +2,15 @@
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
+use crate::protocols::reliable::{
+    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
+};
 use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::attributes::ByteSize;
-use crate::wire::header::{FragHeader, UnicastHeader};
+use crate::wire::header::{FragHeader, NakAckHeader, UnicastHeader};
 use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{OpId, Pool, Rng, Time, Uuid};
+use crate::{OpId, Pool, Rng, StabilityEvent, Time, Uuid};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::time::Duration;
@@ -368,6 +370,25 @@ fn deliveries(seed: u64, frag_size: u64) -> Vec<(Uuid, Bytes)> {
     let mut all = c.delivered[1].clone();
     all.sort_by_key(|(m, b)| (*m, b[0]));
     all
+}
+
+#[test]
+fn skipped_multicasts_discard_incomplete_messages() {
+    let multicast = ReliableMulticast::new(Nakack2Config::default());
+    let mut s = TestStack::new(1, [Box::new(multicast) as Box<dyn Protocol>, frag2(100)].into());
+    s.install(view(1, &[1, 2]));
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
+    let first = fragments(wire::Message::multicast(Body::bytes(pattern(250))), 100).remove(0);
+    s.arrive(2, first.with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(1))));
+    let mut kept_after_merge_at = |seqno| {
+        let pair = wire::SeqnoPair { delivered: seqno, received: seqno };
+        let digest = [(id(2), pair)].into_iter().collect();
+        s.event_down(Event::Stability(StabilityEvent::MergeDigest(digest)));
+        s.run(Duration::ZERO);
+        s.ask(|reply| Query::Reassembling(id(2), reply))
+    };
+    assert_eq!(kept_after_merge_at(1), Some(100));
+    assert_eq!(kept_after_merge_at(2), Some(0));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::stack::app::SyncEnd;
 use crate::testing::cluster::{Cluster, rgroups_uuid};
@@ -10,7 +11,7 @@ use crate::types::send;
 use crate::wire::envelope::{AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Body, Flags, Header};
-use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, SyncLevel, View, wire};
+use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, StabilityEvent, SyncLevel, View, wire};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -527,4 +528,32 @@ fn message_reported_missing_does_not_fail_later_send() {
 #[test]
 fn missed_message_of_a_cancelled_send_fails_the_next_send() {
     assert_eq!(acknowledgements_after_a_missed_message(true), Some(1));
+}
+
+#[test]
+fn member_that_skips_a_multicast_at_a_merge_fails_the_send() {
+    use crate::types::capabilities::{FLUSH, tagged};
+    let ids = [1, 2, 3].map(|n| tagged(n << 32, n, FLUSH));
+    let below = || -> Vec<Box<dyn Protocol>> {
+        [Box::new(ReliableMulticast::new(Nakack2Config::default())) as _].into()
+    };
+    let mut c =
+        Cluster::over(&below, ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    for m in &mut c.members {
+        m.event_down(Event::Membership(MembershipEvent::BecomeServer));
+    }
+    c.lose = Box::new(move |_, to, _| to == ids[1]);
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.step();
+
+    // Member 1 skips the multicast at a merge that the sender never installs.
+    let digest = [(ids[0], wire::SeqnoPair { delivered: 1, received: 1 })].into_iter().collect();
+    c.members[1].event_down(Event::Stability(StabilityEvent::MergeDigest(digest)));
+    // The next merge lists both in one subgroup, so the sender keeps waiting.
+    let mut merged = View::new(3, ids[0], ids);
+    merged.subgroups = [View::new(2, ids[0], &ids[..2]), View::new(2, ids[2], &ids[2..])].into();
+    c.install_view(&[0, 1, 2], merged);
+    c.lose = Box::new(|_, _, _| false);
+    c.run(5 * SECOND);
+    assert_eq!(c.outcome(0, op).expect("the send has completed").failed, [ids[1]]);
 }

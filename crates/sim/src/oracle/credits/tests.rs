@@ -298,6 +298,21 @@ fn only_messages_before_account_start_may_be_uncounted() {
 }
 
 #[test]
+fn merge_after_two_missed_views_explains_lost_credit() {
+    for (missed_views, expected) in [(1, &[Invariant::NoLostCredit][..]), (2, &[])] {
+        let mut h = three_members_in_one_view();
+        // B and C are in one subgroup, so their account continues.
+        multicast(&mut h, C, 300);
+        merge(&mut h, B, 4 + missed_views);
+        merge(&mut h, C, 4 + missed_views);
+        come_to_rest(&mut h);
+        sample(&mut h, C, B, |a| (a.balance, a.charged) = (700, 300));
+        sample_full(&mut h, B);
+        assert_eq!(found(&h), expected);
+    }
+}
+
+#[test]
 fn too_many_unread_bytes_violate_receiver_memory() {
     let mut h = three_members_in_one_view();
     push(&mut h, A, EventKind::UnreadBytes(vec![(id(B), 6_000)]));

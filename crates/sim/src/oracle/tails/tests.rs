@@ -8,7 +8,8 @@
 //! A `ConsumptionRate(None)` event only advances the time.
 
 use super::super::fixtures::{
-    A, B, C, deliver, id, install, names, now, push, push_at, send, three_members_in_one_view, view,
+    A, B, C, add, deliver, id, install, names, now, push, push_at, send, three_members_in_one_view,
+    view,
 };
 use super::*;
 
@@ -141,6 +142,30 @@ fn missed_merge_justifies_flush_incomplete() {
     };
     // C's own event is unjustified in both cases.
     assert_eq!((merged(true).len(), merged(false).len()), (2, 1));
+}
+
+#[test]
+fn member_of_a_skipped_merge_is_expected_to_report() {
+    const D: Incarnation = Incarnation(3);
+    for (awaited_merge, expected) in [(false, &[Invariant::TailAgreement][..]), (true, &[])] {
+        let mut h = three_members_in_one_view();
+        add(&mut h, D, "D");
+        install(&mut h, D, 1, D, &[D]);
+        let subgroups = [view(3, A, &[A, B, C]), view(1, D, &[D])].into();
+        let merged = View { subgroups, ..view(4, A, &[A, B, C, D]) };
+        if awaited_merge {
+            let frozen = Trace::TailRepair { view: merged.id, step: "frozen" };
+            push(&mut h, B, EventKind::Trace(frozen));
+        }
+        // Only A installs the merged view. D stays in its own view, so it never reports to B.
+        push(&mut h, A, EventKind::View(Arc::new(merged)));
+        let since = now(&h);
+        wait_for_view(&mut h, since);
+        let incomplete = Trace::FlushIncomplete { of: vec![id(A)] };
+        push_at(&mut h, since + MIN_REPORT_WAIT, Some(B), EventKind::Trace(incomplete));
+        install(&mut h, B, 9, B, &[B, C, D]);
+        assert_eq!(names(&check(&h)), expected);
+    }
 }
 
 #[test]

@@ -62,3 +62,23 @@ fn merge_resets_accounts_across_subgroups() {
     assert_eq!(c.account(0, Pool::Unicast, 1).balance, 40_000);
     assert_eq!(c.account(0, Pool::Unicast, 2).balance, 100_000);
 }
+
+#[test]
+fn request_that_crosses_a_merge_proves_no_lost_credit() {
+    let granted_after = |delay| {
+        let mut c = cluster(2, 100_000, 0.1);
+        let [a, b] = [0, 1].map(|i| c.id(i));
+        let mut merged = View::new(3, a, [a, b]);
+        merged.subgroups = [View::new(2, a, [a]), View::new(2, b, [b])].into();
+        c.install_view(&[0, 1], merged);
+        c.run(delay);
+        let mut request = Message::unicast(a, Body::Long(50_000))
+            .with_header(ProtId::UFC, Header::Fc(FcHeader::CreditRequest));
+        request.src = Some(b.into());
+        c.members[0].arrive(2, request);
+        c.run(2 * SECOND);
+        granted(&c, 0, b)
+    };
+    assert_eq!(granted_after(Duration::ZERO), []);
+    assert_eq!(granted_after(SECOND), [50_000]);
+}

@@ -8,7 +8,7 @@ use crate::testing::test_stack::{TestStack, exchange, pass_time};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Changes, Decode, Encode, Object, SeqnoList, SeqnoPair, StablePayload};
-use crate::{MembershipEvent, Rng, wire};
+use crate::{MembershipEvent, Rng, StabilityEvent, wire};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::cell::Cell;
@@ -138,7 +138,20 @@ fn jgroups_member_forces_the_jgroups_format() {
 }
 
 #[test]
-fn member_that_missed_a_vector_uses_the_previous_base() {
+fn repeated_report_solicits_the_missing_votes() {
+    let mut g = group(3);
+    run_round(&mut g);
+    // The multicast is too small to make any member report.
+    g[1].send(wire::Message::multicast(Body::bytes("x")), None);
+    for kept in [1, 0] {
+        g[1].event_down(Event::Stability(StabilityEvent::ReportNow));
+        pass_time(&mut g, REPEAT_AFTER, |_, _, _| false);
+        assert_eq!(gauge(&g[1], "num_kept_messages"), kept);
+    }
+}
+
+#[test]
+fn member_that_missed_a_vector_gets_a_whole_one() {
     let mut g = group(3);
     run_round(&mut g);
     let (third, lost_results) = (rgroups_uuid(3), Cell::new(0));

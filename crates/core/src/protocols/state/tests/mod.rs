@@ -1,6 +1,7 @@
 //! Tests of STATE_TRANSFER messages and of the conditions that delay a snapshot. The simulator
 //! verifies that each snapshot's digest lists exactly the messages that it includes.
 
+mod merging;
 mod stream;
 
 use super::*;

@@ -515,3 +515,17 @@ fn purged_messages_are_reported_before_later_ones_are_delivered() {
     let events = b.app_events();
     assert!(matches!(events[..], [AppEvent::Dropped { .. }, AppEvent::Deliver(_)]), "{events:?}");
 }
+
+#[test]
+fn request_overtaken_by_its_ack_is_not_counted() {
+    let request = |seqno: i64| {
+        let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
+        retransmit::request(id(1).into(), ProtId::NAKACK4, header, [seqno].into_iter().collect())
+    };
+    let mut a = sender(2);
+    a.arrive(2, ack(2));
+    a.arrive(2, request(2));
+    assert_eq!(gauge(&a, "not_found"), 0);
+    a.arrive(2, request(3));
+    assert_eq!(gauge(&a, "not_found"), 1);
+}

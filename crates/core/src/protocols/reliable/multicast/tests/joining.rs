@@ -177,3 +177,31 @@ fn seqnos_of_an_earlier_incarnation_are_not_requested() {
     b.run(ROUND * 2);
     assert!(b.sent().is_empty());
 }
+
+#[test]
+fn first_fragment_is_repeated_for_a_joiner() {
+    use crate::testing::cluster::rgroups_uuid;
+    use crate::wire::header::FragHeader;
+    let ids = [1, 2, 3].map(rgroups_uuid);
+    let mut a = TestStack::without_top_probe(
+        1,
+        ids[0],
+        [
+            Box::new(ReliableMulticast::new(tcp())) as _,
+            Box::new(crate::testing::test_stack::Probe(Default::default())) as _,
+        ]
+        .into(),
+    );
+    a.install(crate::View::new(1, ids[0], &ids[..2]).into());
+    a.event_down(Event::Membership(MembershipEvent::BecomeServer));
+    let first =
+        FragHeader { id: 1, frag: 0, total: 2, needs_deserialization: false, original_type: 0 };
+    a.send(text("part").with_header(ProtId::FRAG2, Header::Frag(first)), None);
+    a.sent();
+    a.install(crate::View::new(2, ids[0], ids).into());
+    let sent = a.sent();
+    let repeated =
+        sent.iter().find(|m| m.headers.fragment().is_some()).expect("a fragment is sent");
+    assert_eq!(seqno_of(repeated), Some(2));
+    assert!(repeated.has(Flags::NO_FC));
+}
