@@ -13,7 +13,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 /// Runs the command.
 pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
+    let joining = join::join(&a.cluster, &a.join);
+    let (ch, mut events) = signals.interruptible(joining).await?;
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let code = loop {
         tokio::select! {

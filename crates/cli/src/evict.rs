@@ -23,7 +23,10 @@ pub(crate) async fn run(a: &EvictArgs, json: bool) -> Result<u8, Failure> {
         let joining = join::builder_with(&a.join, config)?.administrative().join(&a.cluster);
         Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, member))
     };
-    host_cluster::session(joining, async |ch, member| evict(ch, member, a, json).await).await
+    host_cluster::session(joining, async |ch, member| {
+        host_cluster::within(a.timeout, evict(ch, member, a, json)).await
+    })
+    .await
 }
 
 async fn evict(ch: &Channel, member: Address, a: &EvictArgs, json: bool) -> Result<u8, Failure> {

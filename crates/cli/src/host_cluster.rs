@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, members, store};
 use rgroups::Channel;
+use std::time::Duration;
 
 /// Awaits `joining`, runs `operation` on the result, and leaves. A signal interrupts each step.
 pub(crate) async fn session<T>(
@@ -12,16 +13,27 @@ pub(crate) async fn session<T>(
     operation: impl AsyncFnOnce(&Channel, T) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (ch, joined) = tokio::select! {
-        joined = joining => joined?,
-        code = signals.next() => return Ok(code),
-    };
+    let (ch, joined) = signals.interruptible(joining).await?;
     let outcome = tokio::select! {
         outcome = operation(&ch, joined) => outcome,
         code = signals.next() => Ok(code),
     };
     leave(ch, &mut signals).await;
     outcome
+}
+
+/// Awaits `operation` for at most `--timeout`, if that is given.
+pub(crate) async fn within(
+    timeout: Option<Duration>,
+    operation: impl Future<Output = Result<u8, Failure>>,
+) -> Result<u8, Failure> {
+    let Some(timeout) = timeout else { return operation.await };
+    tokio::time::timeout(timeout, operation).await.unwrap_or_else(|_| {
+        let message =
+            format!("no result within {timeout:?}; a requested change may still take effect");
+        Err(Failure::run(message)
+            .hint("check the cluster with `rgroups status`, or raise --timeout"))
+    })
 }
 
 /// Joins the cluster, runs `operation` once the group is [`ready`], and leaves.

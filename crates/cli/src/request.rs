@@ -61,7 +61,8 @@ pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     let call = Request::parse(a)?;
     let mut signals = Signals::new()?;
     let builder = join::builder(&a.join)?.administrative();
-    let ch = join::within_timeout(&a.cluster, &a.join, builder.join(&a.cluster)).await?;
+    let joining = join::within_timeout(&a.cluster, &a.join, builder.join(&a.cluster));
+    let ch = signals.interruptible(joining).await?;
     let outcome = tokio::select! {
         code = request(a, call, json, &ch) => code,
         code = signals.next() => Ok(code),

@@ -35,8 +35,8 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
         }
     };
     let builder = join::builder(&a.join)?.serve_values(a.method.as_str(), handler);
-    let (ch, mut events) =
-        join::within_timeout(&a.cluster, &a.join, builder.connect(&a.cluster)).await?;
+    let joining = join::within_timeout(&a.cluster, &a.join, builder.connect(&a.cluster));
+    let (ch, mut events) = signals.interruptible(joining).await?;
     events.ignore_messages();
     let code = loop {
         tokio::select! {

@@ -34,7 +34,8 @@ pub(crate) async fn run(a: &StateArgs, json: bool) -> Result<u8, Failure> {
 async fn get(a: &StateGetArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let options = crate::args::JoinArgs { administrative: true, ..a.join.clone() };
-    let (ch, events) = join::join_for_state(&a.cluster, &options, a.protocol).await?;
+    let joining = join::join_for_state(&a.cluster, &options, a.protocol);
+    let (ch, events) = signals.interruptible(joining).await?;
     // Messages sent during the transfer are not needed and must not block their senders.
     drop(events);
     let outcome = tokio::select! {
@@ -223,7 +224,8 @@ async fn put(a: &StatePutArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     File::open(&a.file)
         .map_err(|e| Failure::run(format!("cannot read {}: {e}", a.file.display())))?;
-    let (ch, mut events) = join::join_for_state(&a.cluster, &a.join, a.protocol).await?;
+    let joining = join::join_for_state(&a.cluster, &a.join, a.protocol);
+    let (ch, mut events) = signals.interruptible(joining).await?;
     events.ignore_messages();
     let outcome = tokio::select! {
         served = serve(a, &ch, &mut events, json) => served,

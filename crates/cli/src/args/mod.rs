@@ -152,7 +152,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups evict demo B --reason "stuck consumer"
     Evict(EvictArgs),
-    /// Show, resize, back up, restore or recover the store of a cluster.
+    /// Show, back up, restore or recover the store, or set its voters.
     ///
     /// Example: rgroups store status demo
     Store(StoreArgs),
@@ -293,6 +293,9 @@ pub(crate) struct EvictArgs {
     #[arg(long, default_value = "requested by an operator", value_name = "TEXT")]
     #[arg(value_parser = reason)]
     pub(crate) reason: String,
+    /// Maximum time to wait for the result (default: only each step has a limit).
+    #[arg(long, value_parser = duration, value_name = "TIME")]
+    pub(crate) timeout: Option<Duration>,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }

@@ -130,6 +130,9 @@ pub(crate) enum StoreAction {
 pub(crate) struct StoreClusterArgs {
     /// Cluster name.
     pub(crate) cluster: String,
+    /// Maximum time to wait for the result (default: only each step has a limit).
+    #[arg(long, value_parser = duration, value_name = "TIME")]
+    pub(crate) timeout: Option<Duration>,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }

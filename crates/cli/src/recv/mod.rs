@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
     }
     let mut stop = Stop::new()?;
     let printer = Printer::open(args, json).map_err(|e| Failure::run(e.to_string()))?;
-    let (ch, source) = Source::join(args).await?;
+    let (ch, source) = stop.signals.interruptible(Source::join(args)).await?;
     stop.start_timer(args);
     let mut receiver = Receiver {
         args,

@@ -22,7 +22,7 @@ pub(super) enum Reason {
 
 /// Waits for a reason to stop, and remembers the first one.
 pub(super) struct Stop {
-    signals: Signals,
+    pub(super) signals: Signals,
     deadline: Option<Instant>,
     reason: Option<Reason>,
 }

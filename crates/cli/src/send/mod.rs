@@ -29,7 +29,8 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
         builder = builder.administrative();
     }
     // Without an event stream, other senders see this member as not subscribed.
-    let ch = join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster)).await?;
+    let joining = join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster));
+    let ch = signals.interruptible(joining).await?;
     let outcome = tokio::select! {
         outcome = transfer(args, input, &ch) => outcome,
         code = signals.next() => {

@@ -4,6 +4,8 @@
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
+use crate::failure::Failure;
+
 pub(crate) use system::Signal;
 pub use system::Signals;
 
@@ -16,6 +18,17 @@ impl Signals {
     /// Waits for the next signal and returns the corresponding exit code. Cancel safe.
     pub async fn next(&mut self) -> u8 {
         exit_code(self.received().await.as_raw())
+    }
+
+    /// Awaits a join. A signal abandons it, and the failure has the signal's exit code.
+    pub(crate) async fn interruptible<T>(
+        &mut self,
+        joining: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            joined = joining => joined,
+            code = self.next() => Err(Failure::run("a signal interrupted the join").with_exit_code(code)),
+        }
     }
 }
 

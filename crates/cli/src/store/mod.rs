@@ -53,8 +53,11 @@ async fn as_client(
     let joining = join::builder(&a.join)?.administrative().store_client().join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
-        require_replica(ch).await?;
-        operation(ch).await
+        let checked = async {
+            require_replica(ch).await?;
+            operation(ch).await
+        };
+        host_cluster::within(a.timeout, checked).await
     })
     .await
 }

@@ -31,3 +31,30 @@ fn hosts_may_be_names_and_select_tcp() {
     assert_eq!(ignored.code, Some(2), "{ignored:?}");
     assert!(ignored.stderr.contains("--transport tcp"), "{ignored:?}");
 }
+
+#[test]
+fn signal_interrupts_a_join() {
+    // Discovery cannot use this directory, so the member never founds a group.
+    let options =
+        "--discovery=file:///dev/null/x --insecure -DTCP.bind_addr=127.0.0.1 -DTCP.bind_port=0";
+    let state = format!("state get demo {}/interrupted", env!("CARGO_TARGET_TMPDIR"));
+    for command in ["chat demo", "recv demo", "send demo", "request demo m --data=1", &state] {
+        let mut args: Vec<&str> = command.splitn(4, ' ').collect();
+        args.extend(options.split(' '));
+        let member = Proc::start(&args);
+        assert!(
+            common::eventually(TIMEOUT, || member.stderr().contains("/dev/null/x")),
+            "{command}"
+        );
+        member.signal("INT");
+        let ended = member.wait(TIMEOUT);
+        assert_eq!(ended.code, Some(130), "{command}: {ended:?}");
+        assert!(ended.stderr.contains("interrupted the join"), "{command}: {ended:?}");
+    }
+}
+
+#[test]
+fn invalid_log_filter_is_a_usage_error() {
+    let ended = common::run(&["version", "--log=rgroups=loud"]);
+    assert!(ended.code == Some(2) && ended.stderr.contains("--log"), "{ended:?}");
+}

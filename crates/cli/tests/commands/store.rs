@@ -107,6 +107,15 @@ fn store_is_founded_only_by_the_named_founders() {
 }
 
 #[test]
+fn timeout_limits_the_wait_for_the_store() {
+    let net = Net::udp();
+    let _only_founder = node(&net, "A", "2", &[]);
+    let ended = store(&net, "voters", &["3", "--timeout=100ms"]);
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    assert!(format!("{ended:?}").contains("no result within 100ms"), "{ended:?}");
+}
+
+#[test]
 fn nodes_hand_over_on_a_signal() {
     let net = Net::udp();
     let [first, second, third] = three_nodes(&net);

@@ -49,7 +49,9 @@ impl ViewState {
     /// change concerns only members that are hidden from it.
     pub(crate) fn install(&mut self, view: &View, local: Address, is_rejoin: bool) -> Option<View> {
         let previous = self.view.replace(view.clone());
-        if let Some(largest) = view.subgroups().iter().max_by_key(|group| group.members().len()) {
+        // The view number breaks a tie against a group that was founded during the separation.
+        let rank = |group: &&View| (group.members().len(), group.id().id);
+        if let Some(largest) = view.subgroups().iter().max_by_key(rank) {
             self.merged_minority = view.members().to_vec();
             self.merged_minority.retain(|member| !largest.contains(*member));
         }

@@ -370,7 +370,7 @@ pub const ALL: &[Code] = &[
         "RG0433",
         None,
         "some recipients did not acknowledge a synchronous message",
-        "use `send_and_wait` to get a result per member",
+        "check that the named members read their messages; one may be the sender",
     ),
     code(
         "RG0434",
@@ -790,7 +790,7 @@ pub const ALL: &[Code] = &[
         None,
         "a setting of the store is invalid, or its data directory is locked, corrupt, unwritable \
          or from another cluster",
-        "correct the setting, and give each replica a directory of its own; move a corrupt one \
+        "correct the setting, and give each replica its own writable directory; move a corrupt one \
          aside, so that the replica copies the store from the others",
     ),
     code(

@@ -369,9 +369,9 @@ impl Diagnose for SendError {
                 Some("add FRAG2 to the stack to fragment messages".into())
             }
             SendError::Encode { .. } => Some("send the payload as bytes".into()),
-            SendError::Unacknowledged { .. } => {
-                Some("use send_and_wait to set a timeout and get a result per member".into())
-            }
+            SendError::Unacknowledged { .. } => Some(
+                "check that the named members read their messages; one may be the sender".into(),
+            ),
             SendError::Dropped
             | SendError::InvalidReceivers { .. }
             | SendError::NoService(_)

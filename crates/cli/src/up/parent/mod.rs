@@ -591,7 +591,8 @@ impl Parent {
                 Reply { ok: true, text, data }
             }
             Some(_) | None if seconds > VIEWS_TIMEOUT.as_secs_f64() => error_reply(format!(
-                "the expected views were not installed within {seconds:.0} s; see `up-ctl status`"
+                "the expected views were not installed within {seconds:.0} s; see `up-ctl status`, and \
+                 stop any member that `up` did not start"
             )),
             Some(_) | None => return,
         };

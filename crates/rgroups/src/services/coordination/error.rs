@@ -3,9 +3,10 @@
 use rgroups_store::{Failure, MAX_OPERATION_BYTES, MAX_REQUESTS, Rejection};
 
 use super::{LockLoss, StoreStatus};
+use crate::types::codes;
 use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
-use crate::{Address, Diagnose};
+use crate::{Address, Availability, Diagnose};
 
 /// An error from a lock, semaphore, election, counter or map.
 ///
@@ -174,6 +175,18 @@ impl Diagnose for CoordinationError {
             }
             Kind::Lost(_) | Kind::Fenced { .. } => "RG0915",
             Kind::Encode(_) | Kind::Decode(_) | Kind::UnknownFields => "RG1003",
+        }
+    }
+
+    fn hint(&self) -> Option<String> {
+        match &self.kind {
+            // The usual remedy includes a recovery, which would harm an available store.
+            CoordinationErrorKind::Unavailable(status)
+                if status.availability == Availability::Available =>
+            {
+                Some("retry with a longer timeout".to_owned())
+            }
+            _ => codes::find(self.code()).map(|code| code.remedy.to_owned()),
         }
     }
 }

@@ -225,7 +225,7 @@ impl<T, C> Subscription<T, C> {
     /// subscriber; keep the current state then. Either way, this subscription now provides its state
     /// to others, through [`Item::StateRequest`](super::Item::StateRequest). Call this again after a
     /// [`Gap`](super::Gap). If all members do so after a merge, they adopt the state of the largest
-    /// subgroup.
+    /// subgroup, and among equals that of the one with the highest view number.
     ///
     /// A provider first handles the messages that it has queued, so `timeout` must cover that backlog.
     /// Meanwhile, the subscription buffers up to

@@ -158,6 +158,23 @@ fn largest_subgroup_keeps_its_state_in_a_merge() {
 }
 
 #[test]
+fn restart_during_a_pause_of_the_other_replica_keeps_the_state() {
+    for seed in 0..6 {
+        rgroups::testing::TestNet::run(seed, async |net| {
+            let (hosts, [a, _b]) = start(&net, |builder| builder).await;
+            let survivor = tokio::spawn(replicate_sum(a, 7));
+            sleep(secs(1)).await;
+            hosts[0].pause(secs(5));
+            hosts[1].crash();
+            let restarted = join(hosts[1].builder()).await;
+            assert_eq!(size(&restarted), 1);
+            assert_eq!(replicate_sum(restarted, 0).await, 7);
+            assert_eq!(survivor.await.unwrap(), 7);
+        });
+    }
+}
+
+#[test]
 fn subscribers_that_start_together_agree_on_the_first_state() {
     for delay in 0..12 {
         simulate(async |net| {
