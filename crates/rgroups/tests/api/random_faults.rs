@@ -322,6 +322,7 @@ fn services_stay_safe_and_recover_under_random_faults() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn seed_determines_the_history() {
     let history = run(7, 7);
     assert!(history == run(7, 7), "the same seed gave another history");

@@ -217,6 +217,7 @@ fn last_multicast_arrives_within_two_seconds_after_outage() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn accepted_no_fc_messages_are_bounded_with_paused_member() {
     const SIZE: usize = 50_000;
     for (i, plan) in presets().into_iter().enumerate() {

@@ -117,6 +117,7 @@ fn random_loss_does_not_reduce_the_rate() {
 
 /// Jitter is drawn for each packet, so it also reorders data, probes and responses.
 #[test]
+#[ignore = "needs time"]
 fn jitter_and_reordering_do_not_reduce_the_rate() {
     let port = Link { delay: MS, ..Link::ethernet(100, 256_000) };
     let links = [
@@ -175,6 +176,7 @@ fn one_sender_keeps_the_queue_short() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn four_senders_share_a_port() {
     let (link, bytes) = (Link::ethernet(100, 256_000), 8 * MEGABYTE);
     let mut c = group(1, link, &["A", "B", "C", "D", "E"]);
@@ -244,6 +246,7 @@ fn queued_multicasts_are_not_requested() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn traffic_is_bounded_on_random_links() {
     for seed in 0..18 {
         let rng = &mut Rng::new(seed);

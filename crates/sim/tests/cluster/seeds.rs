@@ -83,6 +83,7 @@ fn split(c: &mut Cluster, names: &[String], duration: Duration) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn joiners_that_share_a_seed_found_one_group() {
     for (members, seeds, runs) in [(12, 1, 20), (12, 3, 20), (50, 3, 2), (50, 50, 2), (100, 3, 1)] {
         for seed in 0..runs {

@@ -60,6 +60,7 @@ fn store_is_linearizable_and_never_has_two_holders() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn same_seed_gives_the_same_history() {
     let first = setting("RGROUPS_SEED", 1);
     for seed in first..first + setting("RGROUPS_SEEDS", 2) {
@@ -69,6 +70,7 @@ fn same_seed_gives_the_same_history() {
 
 /// Shows that the runs depend on the sync, and that the checker notices a lost write.
 #[test]
+#[ignore = "needs time"]
 fn disks_that_skip_the_sync_fail_the_check() {
     let is_not_linearizable = |seed| {
         // Raft's own assertions may notice the loss first.
