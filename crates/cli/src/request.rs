@@ -95,8 +95,7 @@ async fn request(a: &RequestArgs, call: Request, json: bool, ch: &Channel) -> Re
         .with_timeout(a.timeout)
         .with_headers(a.headers.to_headers());
     let responses = call.invoke(ch, to, options).await;
-    let responses =
-        responses.map_err(|e| Failure::run(format!("request failed: {e}")).coded(e.code()))?;
+    let responses = responses.map_err(|e| Failure::from(e).context("request failed"))?;
     for (member, response) in &responses {
         show(ch, *member, response, json);
     }

@@ -33,10 +33,7 @@ pub(super) async fn run(a: &LockRunArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = listen()?;
     let not_connected =
         |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
-    let ch = tokio::select! {
-        joined = host_cluster::join(&a.shared) => joined.map_err(not_connected)?,
-        code = signals.next() => return Ok(code),
-    };
+    let ch = signals.interruptible(host_cluster::join(&a.shared)).await.map_err(not_connected)?;
     let acquiring = async {
         host_cluster::ready(&a.shared, &ch).await.map_err(not_connected)?;
         acquire(a, &ch).await

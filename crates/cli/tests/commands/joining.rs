@@ -37,10 +37,26 @@ fn signal_interrupts_a_join() {
     // Discovery cannot use this directory, so the member never founds a group.
     let options =
         "--discovery=file:///dev/null/x --insecure -DTCP.bind_addr=127.0.0.1 -DTCP.bind_port=0";
-    let state = format!("state get demo {}/interrupted", env!("CARGO_TARGET_TMPDIR"));
-    for command in ["chat demo", "recv demo", "send demo", "request demo m --data=1", &state] {
-        let mut args: Vec<&str> = command.splitn(4, ' ').collect();
-        args.extend(options.split(' '));
+    let file = format!("{}/interrupted", env!("CARGO_TARGET_TMPDIR"));
+    std::fs::write(&file, "state").unwrap();
+    for command in [
+        "chat demo",
+        "recv demo",
+        "send demo",
+        "request demo m --data=1",
+        "serve demo m -- cat",
+        "state get demo FILE",
+        "state put demo FILE",
+        "lock run demo job -- true",
+        "counter demo orders get",
+        "map demo stock get apple",
+        "node demo --voters=1",
+        "evict demo A",
+        "store status demo",
+    ] {
+        let line = command.replace("demo", &format!("demo {options}"));
+        let args: Vec<&str> =
+            line.split(' ').map(|arg| if arg == "FILE" { &file } else { arg }).collect();
         let member = Proc::start(&args);
         assert!(
             common::eventually(TIMEOUT, || member.stderr().contains("/dev/null/x")),

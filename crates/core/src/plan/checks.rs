@@ -501,5 +501,5 @@ fn check_fork(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 /// Returns the value of an attribute, if the plan has the protocol and the protocol has the
 /// attribute.
 fn value<T: AttrValue>(plan: &StackPlan, protocol: &str, attribute: &str) -> Option<T> {
-    T::parse(&plan.get(protocol, attribute).ok()?)
+    T::parse(&plan.settings(protocol)?.show(attribute)?)
 }

@@ -306,7 +306,7 @@ mod tests {
         let (mut map, mut model, mut rng) = (VecMap::new(), BTreeMap::new(), Rng::new(1));
         for value in 0..10_000 {
             let key = rng.next_u64() % 20;
-            match rng.next_u64() % 6 {
+            match rng.next_u64() % 8 {
                 0 => assert_eq!(map.insert(key, value), model.insert(key, value)),
                 1 => assert_eq!(map.entry(key).or_insert(value), model.entry(key).or_insert(value)),
                 2 => assert_eq!(map.remove(&key), model.remove(&key)),
@@ -315,6 +315,11 @@ mod tests {
                     map = map.into_iter().chain([(key, value)]).collect();
                     model = model.into_iter().chain([(key, value)]).collect();
                 }
+                5 => assert_eq!(map.pop_last(), model.pop_last()),
+                6 => assert_eq!(
+                    map.entry(key).and_modify(|v| *v += 1).or_insert(value),
+                    model.entry(key).and_modify(|v| *v += 1).or_insert(value)
+                ),
                 _ => {
                     map.retain(|k, _| k % 7 != key);
                     model.retain(|k, _| k % 7 != key);

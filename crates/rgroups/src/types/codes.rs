@@ -24,6 +24,11 @@ pub fn find(code: &str) -> Option<&'static Code> {
     ALL.iter().find(|c| c.code == code)
 }
 
+/// Returns the remedy of `code`, which is the default hint of its errors.
+pub(crate) fn remedy(code: &str) -> Option<String> {
+    find(code).map(|code| code.remedy.to_owned())
+}
+
 /// Returns the code under which rejected traffic is logged.
 pub(crate) fn of_rejection(why: Rejection) -> &'static str {
     match why {

@@ -20,7 +20,7 @@ pub trait Diagnose: std::error::Error {
 
     /// Returns a suggested fix, if there is one.
     fn hint(&self) -> Option<String> {
-        codes::find(self.code()).map(|code| code.remedy.to_owned())
+        codes::remedy(self.code())
     }
 
     /// Returns the equivalent JGroups message code, if there is one.

@@ -199,9 +199,6 @@ impl Diagnose for ConnectError {
         match self {
             ConnectError::Config(e) => e.hint(),
             ConnectError::State(e) => e.hint(),
-            ConnectError::Store { .. } => {
-                crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
-            }
             ConnectError::NoAddress { attribute: "bind_addr", .. } => {
                 Some("set RGROUPS_BIND_ADDR or the transport's bind_addr attribute".into())
             }
@@ -233,7 +230,8 @@ impl Diagnose for ConnectError {
             ConnectError::System(_)
             | ConnectError::ClusterName(_)
             | ConnectError::Metadata { .. }
-            | ConnectError::Closed => None,
+            | ConnectError::Store { .. } => crate::codes::remedy(self.code()),
+            ConnectError::Closed => None,
         }
     }
 }
@@ -372,21 +370,13 @@ impl Diagnose for SendError {
             SendError::Unacknowledged { .. } => Some(
                 "check that the named members read their messages; one may be the sender".into(),
             ),
-            SendError::Dropped
-            | SendError::InvalidReceivers { .. }
-            | SendError::NoService(_)
-            | SendError::TooManyRequests { .. }
-            | SendError::Deadlock { .. } => {
-                crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
-            }
             SendError::NoRsvp => Some("add RSVP to the stack; the presets include it".into()),
             SendError::SlowMember { .. } => Some(
                 "the listed members read too slowly: speed them up, or change slow_member in \
                  MFC and UFC"
                     .into(),
             ),
-            SendError::NoQuorum => crate::codes::find(self.code()).map(|c| c.remedy.to_owned()),
-            SendError::Closed | SendError::NotMember(_) => None,
+            _ => crate::codes::remedy(self.code()),
         }
     }
 }
@@ -507,15 +497,6 @@ impl Diagnose for ObserveError {
             ObserveError::NoMembers { .. } => "RG0314",
             ObserveError::LookupFailed { .. } => "RG0310",
             ObserveError::Closed => "RG0411",
-        }
-    }
-
-    fn hint(&self) -> Option<String> {
-        match self {
-            ObserveError::NoMembers { .. } | ObserveError::LookupFailed { .. } => {
-                crate::codes::find(self.code()).map(|c| c.remedy.to_owned())
-            }
-            ObserveError::Closed => None,
         }
     }
 }

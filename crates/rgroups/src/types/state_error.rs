@@ -134,7 +134,7 @@ impl Diagnose for StateError {
             StateError::NotMember(_)
             | StateError::Busy
             | StateError::Closed
-            | StateError::Aborted { .. } => None,
+            | StateError::Aborted { .. } => crate::codes::remedy(self.code()),
         }
     }
 }

@@ -112,11 +112,14 @@ fn errors_returned_from_main_show_their_message_code_and_hint() {
     check(ConnectError::from(typo));
     check(Keyring::from_file("missing.key").expect_err("no such file"));
     check(SendError::NoRsvp);
+    check(SendError::Closed);
+    check(rgroups::StateError::Busy);
     check(TopicError::from(SendError::NoRsvp));
     check(CallError::<String>::from(RpcError::from(SendError::NoRsvp)));
     check(CloseError::Abandoned { running: 1 });
     check(Gap::Separated);
     let channel = block_on(Channel::builder(Config::in_process()).join("codes")).expect("joins");
+    check(RpcError::Left(channel.address()));
     check(block_on(channel.counter("c").get()).expect_err("no store"));
     assert_eq!(format!("{:?}", CallError::Handler(7)), "the RPC handler failed: 7 [RG0807]");
 }

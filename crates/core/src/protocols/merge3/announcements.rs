@@ -9,6 +9,8 @@ use core::time::Duration;
 
 /// The number of members that act for a larger group, and of recipients of a unicast announcement.
 const FANOUT: usize = 8;
+/// The most lost members that one round probes by unicast. This bounds the traffic that crashes leave.
+const PROBES_PER_ROUND: usize = 4;
 /// Minimum and maximum interval between the coordinator's probes of lost members.
 const PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(5));
 /// The first and the longest interval between the searches of a group that others may not find.
@@ -149,7 +151,7 @@ impl Merge3 {
             }
             return;
         }
-        for (member, address) in self.probe.take_due(cx.now, FANOUT) {
+        for (member, address) in self.probe.take_due(cx.now, PROBES_PER_ROUND) {
             if let Some(at) = cx.address_of(member).or(address) {
                 cx.learn(member, None, Some(at));
                 self.send_info(member, cx);

@@ -186,7 +186,7 @@ impl Diagnose for CoordinationError {
             {
                 Some("retry with a longer timeout".to_owned())
             }
-            _ => codes::find(self.code()).map(|code| code.remedy.to_owned()),
+            _ => codes::remedy(self.code()),
         }
     }
 }

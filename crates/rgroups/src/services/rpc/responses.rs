@@ -231,19 +231,7 @@ impl Diagnose for RpcError {
             RpcError::NoTargets { .. } => Some("wait until such a member has joined".into()),
             RpcError::OnlyValues(_) => Some("use call_values".into()),
             RpcError::MissingFromState(_) => Some("repeat the RPC for that member".into()),
-            RpcError::TooManyCalls { .. }
-            | RpcError::Encode { .. }
-            | RpcError::Timeout { .. }
-            | RpcError::Left(_)
-            | RpcError::NotMember(_)
-            | RpcError::NoSuchMethod { .. }
-            | RpcError::Remote { .. }
-            | RpcError::Overloaded(_)
-            | RpcError::Unreadable(_)
-            | RpcError::CoveredByState(_)
-            | RpcError::Decode { .. }
-            | RpcError::Rejected(_)
-            | RpcError::NotAwaited(_) => None,
+            _ => crate::codes::remedy(self.code()),
         }
     }
 }

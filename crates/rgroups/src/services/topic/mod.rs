@@ -139,7 +139,7 @@ impl Diagnose for TopicError {
     fn hint(&self) -> Option<String> {
         match self {
             Self::Send(error) => error.hint(),
-            _ => crate::codes::find(self.code()).map(|code| code.remedy.to_owned()),
+            _ => crate::codes::remedy(self.code()),
         }
     }
 }

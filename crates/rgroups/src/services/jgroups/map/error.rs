@@ -76,7 +76,7 @@ impl Diagnose for MapError {
         match self {
             MapError::Connect(e) => e.hint(),
             MapError::Call(e) => e.hint(),
-            _ => crate::types::codes::find(self.code()).map(|c| c.remedy.to_owned()),
+            _ => crate::types::codes::remedy(self.code()),
         }
     }
 }
