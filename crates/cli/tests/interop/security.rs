@@ -83,7 +83,9 @@ fn tls_with_a_shared_certificate_rejects_other_peers() {
             );
             world.plan("").replace("<TCP ", &format!("<TCP {tls} "))
         };
-        let members = start(&world, &names, &xml(store));
+        // The first handshake of a JVM can take more than a second, and the joiner must wait for it.
+        let patient = xml(store).replace("join_timeout='1s'", "join_timeout='5s'");
+        let members = start(&world, &names, &patient);
         exchange(&members);
         for (provider, requester) in [(&members[0], &members[1]), (&members[1], &members[0])] {
             provider.send_line("state 1000000");

@@ -31,8 +31,15 @@ fn java_receiver_has_every_message_when_send_succeeds() {
         let java = start_receiver(&world, &xml);
         let output = send(&world, &xml, &[&["--count", "100", "--size", "200000"], to].concat());
         assert!(output.status.success(), "{output:?}");
+        if !order.is_empty() {
+            // A JGroups sequencer delivers ordered multicasts in its own stream, on another thread
+            // than the one that answers the sender's receipt request.
+            java.send_line("expect multicast S 100");
+            java.expect_line("^got multicast S 100 ");
+        }
         let tally = java.request("tally");
-        assert!(tally.iter().any(|line| line.contains(" S 100 20000000 ")), "{tally:?}");
+        let is_complete = tally.iter().any(|line| line.contains(" S 100 20000000 "));
+        assert!(is_complete, "{transport} {order} {to:?}: {tally:?}");
     }
 }
 

@@ -214,8 +214,8 @@ impl Channel {
     /// rgroups members acknowledge their arrival. rgroups applications receive the request as an empty
     /// message with the flag `RSVP`; JGroups applications do not see it.
     ///
-    /// With total order, a JGroups member other than the sequencer cannot confirm multicasts. They have
-    /// been ordered when it acknowledges, and the sequencer retransmits them.
+    /// With total order, a JGroups member can acknowledge before its application has consumed the
+    /// multicasts. They have been ordered by then, so the sequencer has them and retransmits them.
     ///
     /// # Errors
     ///
