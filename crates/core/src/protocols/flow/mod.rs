@@ -227,9 +227,15 @@ pub(crate) fn fragment_of(msg: &wire::Message) -> Option<(i64, i32)> {
     msg.headers.fragment().map(|f| (f.id, f.frag))
 }
 
-/// Returns how many entries at the front of `queue` make up its first message.
-pub(crate) fn fragment_count<'a>(queue: impl Iterator<Item = &'a wire::Message>) -> usize {
-    let mut ids = queue.map(|m| fragment_of(m).map(|(id, _)| id));
-    let Some(first) = ids.next() else { return 0 };
-    1 + ids.take_while(|id| first.is_some() && *id == first).count()
+/// Returns the entries of a queue that belong to the same message as the one at `index`, which can be
+/// any of its fragments. `get` returns the entry at an index.
+pub(crate) fn message_range<'a>(
+    index: usize,
+    get: impl Fn(usize) -> Option<&'a wire::Message>,
+) -> core::ops::Range<usize> {
+    let id_at = |i| get(i).and_then(fragment_of).map(|(id, _)| id);
+    let belongs = |i: &usize| id_at(index).is_some() && id_at(*i) == id_at(index);
+    let before = (0..index).rev().take_while(belongs).count();
+    let after = (index + 1..).take_while(belongs).count();
+    index - before..index + 1 + after
 }

@@ -7,7 +7,7 @@
 //! stuck behind bulk data.
 
 use super::credits::MIN_MESSAGE_COST;
-use super::fragment_count;
+use super::message_range;
 use crate::wire::Hints;
 use crate::{Message, OpId, Time};
 use alloc::collections::VecDeque;
@@ -196,17 +196,16 @@ impl SendQueue {
         queue.request_at += queue.block_time;
     }
 
-    /// Removes the message of operation `op`. If its first fragment is still queued, all its
-    /// fragments are removed.
+    /// Removes the message of operation `op`, with all its queued fragments.
     pub(super) fn withdraw(&mut self, op: OpId, now: Time) -> Vec<QueuedMessage> {
         let mut out = Vec::new();
         for class in Class::ALL {
             let queue = self.queue_mut(class);
             let of_op = |w: &QueuedMessage| w.msg.token.as_ref().and_then(|t| t.op()) == Some(op);
-            let Some(first) = queue.list.iter().position(of_op) else { continue };
-            let count = fragment_count(queue.list.range(first..).map(|w| &w.msg.wire));
-            out.extend(queue.list.drain(first..first + count));
-            if first == 0 {
+            let Some(index) = queue.list.iter().position(of_op) else { continue };
+            let range = message_range(index, |i| Some(&queue.list.get(i)?.msg.wire));
+            out.extend(queue.list.drain(range.clone()));
+            if range.start == 0 {
                 queue.new_head(now);
                 if class == Class::Regular {
                     self.overtaken = 0;

@@ -273,12 +273,12 @@ impl Protocol for Frag2 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             // Flow control has refused its part of the envelopes by now. The others wait in the
-            // reliable layers and can no longer be withdrawn.
-            self.sending.retain(|_, send| {
-                let is_begun = matches!(send.awaited, Awaited::Last(_));
-                cx.resolve_if_awaited(send.token.take_if(|_| is_begun), Ok(()));
-                !is_begun
-            });
+            // reliable layers and count as sent. They are cancelled if a later view discards them.
+            for send in self.sending.values_mut() {
+                if matches!(send.awaited, Awaited::Last(_)) {
+                    cx.resolve_if_awaited(send.token.take(), Ok(()));
+                }
+            }
             let local = cx.local();
             self.assembler.retain(|m| view.contains(m));
             self.assembler.merge(view, |route| match route.position {

@@ -9,7 +9,7 @@
 //! NAKACK4 and UNICAST4 use the backlog. While it is full, the admission layer holds further sends
 //! until `FlowEvent::Writable`.
 
-use crate::protocols::flow::{FragmentRefusal, fragment_count, fragment_of};
+use crate::protocols::flow::{FragmentRefusal, fragment_of, message_range};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::{Hints, ProtId};
 use crate::{
@@ -235,9 +235,9 @@ impl Backlog {
         let was_full = self.is_full();
         for dest in self.queues.keys().copied().collect::<Vec<_>>() {
             let Some(queue) = self.queues.get_mut(&dest) else { continue };
-            let Some(first) = queue.list.iter().position(|w| w.op() == Some(op)) else { continue };
-            let count = fragment_count(queue.list.range(first..).map(|w| &w.msg.wire));
-            let taken: Vec<QueuedMessage> = queue.list.drain(first..first + count).collect();
+            let Some(index) = queue.list.iter().position(|w| w.op() == Some(op)) else { continue };
+            let range = message_range(index, |i| Some(&queue.list.get(i)?.msg.wire));
+            let taken: Vec<QueuedMessage> = queue.list.drain(range).collect();
             for mut w in taken {
                 self.forget(&w);
                 let reason = cause.refusal(|| by(dest));

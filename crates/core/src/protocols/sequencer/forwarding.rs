@@ -9,7 +9,7 @@ use super::{
     CreditBudget, MAX_FORWARDED_BYTES, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT,
     REPEAT_AFTER, Sequencer, is_non_final_fragment,
 };
-use crate::protocols::flow::{fragment_count, fragment_of};
+use crate::protocols::flow::{fragment_of, message_range};
 use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
 use crate::types::capabilities;
@@ -210,8 +210,8 @@ impl OwnMessages {
 
     /// Refuses the message at index `at`, with its remaining fragments.
     fn refuse_at(&mut self, at: usize, why: &SendRefusal, cx: &mut Cx<'_>) {
-        let count = fragment_count(self.messages.range(at..).map(|s| &s.message));
-        for entry in self.messages.drain(at..at + count) {
+        let end = message_range(at, |i| Some(&self.messages.get(i)?.message)).end;
+        for entry in self.messages.drain(at..end) {
             self.waiting_bytes -= entry.message.length() as u64;
             cx.resolve_if_awaited(entry.token, Err(why.clone()));
         }

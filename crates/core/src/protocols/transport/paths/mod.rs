@@ -131,6 +131,13 @@ impl Paths {
         self.expire_non_members(cx);
     }
 
+    /// Schedules the removal of the path to `dest`, which may be new, if that is not a member.
+    fn schedule_expiry(dest: Option<Uuid>, cx: &mut Cx<'_>) {
+        if dest.is_some_and(|peer| !cx.is_member(peer)) {
+            cx.arm_by(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
+        }
+    }
+
     pub(super) fn expire_non_members(&mut self, cx: &mut Cx<'_>) {
         self.paths.retain(|m, path| cx.is_member(*m) || !path.unicast_queue.is_empty());
         if self.paths.keys().any(|m| !cx.is_member(*m)) {
@@ -270,9 +277,7 @@ impl Paths {
         let limits = match self.queue(dest).limits {
             Some(limits) => limits,
             None => {
-                if dest.is_some_and(|peer| !cx.is_member(peer)) {
-                    cx.arm_by(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
-                }
+                Self::schedule_expiry(dest, cx);
                 self.compute_limits(dest)
             }
         };

@@ -293,6 +293,7 @@ impl Paths {
         after_loss: bool,
         cx: &mut Cx<'_>,
     ) -> bool {
+        Self::schedule_expiry(dest, cx);
         let mut all_served = true;
         for member in self.recipients(dest) {
             self.search_mtu(member, after_loss, cx);

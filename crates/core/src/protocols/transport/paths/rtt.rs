@@ -35,8 +35,10 @@ struct Estimate {
 impl RttEstimator {
     pub(super) fn update(&mut self, sample: Duration) {
         let Some(e) = &mut self.0 else {
-            let (variation, noise, recent) = (sample / 2, Duration::ZERO, [sample; 2]);
-            self.0 = Some(Estimate { min: sample, smoothed: sample, variation, noise, recent });
+            // The first sample can measure a pause too, and would then stall the pacer.
+            let smoothed = sample.min(MAX_JUMP);
+            let (variation, noise, recent) = (smoothed / 2, Duration::ZERO, [smoothed; 2]);
+            self.0 = Some(Estimate { min: sample, smoothed, variation, noise, recent });
             return;
         };
         let sample = sample.min(e.smoothed * 2 + MAX_JUMP);
@@ -61,7 +63,7 @@ impl RttEstimator {
     }
 
     pub(super) fn min(&self) -> Option<Duration> {
-        self.0.map(|e| e.min)
+        self.0.map(|e| e.min.min(e.smoothed))
     }
 
     /// Returns how long to wait for the response to a probe.
@@ -86,5 +88,28 @@ impl RttEstimator {
             };
             delay > MIN_QUEUE_DELAY.max(e.min / divisor)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_during_the_first_sample_has_a_limited_effect() {
+        let mut rtt = RttEstimator::default();
+        rtt.update(Duration::from_secs(12));
+        assert_eq!(rtt.min(), Some(MAX_JUMP));
+        assert!(rtt.probe_timeout() < Duration::from_secs(2));
+    }
+
+    #[test]
+    fn long_round_trip_is_learned_from_further_samples() {
+        let mut rtt = RttEstimator::default();
+        for _ in 0..40 {
+            rtt.update(Duration::from_millis(900));
+        }
+        assert!(rtt.min() > Some(Duration::from_millis(890)));
+        assert!(!rtt.shows_queueing(8, false));
     }
 }
