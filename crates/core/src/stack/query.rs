@@ -21,6 +21,9 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 use core::time::Duration;
 
+/// Identifies a reliable message: its sender, its unicast connection if any, and its seqno.
+pub type MessageId = (Option<Uuid>, Option<i16>, i64);
+
 /// The slot in which a layer stores its reply to a [`Query`].
 #[derive(derive_more::Debug)]
 #[debug("Reply")]
@@ -166,6 +169,8 @@ pub enum Query<'a> {
     WrappingOverhead(&'a Reply<usize>),
     /// The smoothed round-trip time to the given member, once it has been measured (UDP).
     RoundTripTime(Uuid, &'a Reply<Duration>),
+    /// Whether congestion control has a copy of the message queued for the member or group (UDP).
+    IsQueued(MessageId, Option<Uuid>, &'a Reply<bool>),
     /// A header that makes a JGroups member consume an otherwise empty message, for the probes of
     /// the UDP transport (VERIFY_SUSPECT, reliable multicast).
     ProbeHeader {

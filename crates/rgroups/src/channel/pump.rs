@@ -13,7 +13,7 @@ use std::time::Duration;
 /// channel and keep pumping until [`Pump::pump`] returns `false`.
 #[derive(Debug)]
 pub struct Pump {
-    member: Member,
+    pub(crate) member: Member,
     owner: Arc<Owner>,
 }
 

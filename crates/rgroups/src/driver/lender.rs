@@ -183,17 +183,10 @@ impl Lender {
         }
     }
 
-    /// Lends the member out and stands by. Returns it afterwards, unless it has ended.
-    fn lend(
-        self: &Arc<Self>,
-        mut slot: MutexGuard<'_, Slot>,
-        member: Box<Member>,
-        task: &Waker,
-    ) -> Option<Box<Member>> {
-        let shared = Arc::clone(member.shared());
-        let start = shared.clock.now();
-        let (mut next_tick, mut stalled_ticks, mut has_found_work) = (start + TICK, 0, false);
-        shared.commands.set_borrower(Some((Arc::clone(self), task.clone())));
+    /// Hands the member to the task.
+    pub(super) fn begin_loan(self: &Arc<Self>, slot: &mut Slot, member: Box<Member>, task: &Waker) {
+        let start = member.now();
+        member.shared().commands.set_borrower(Some((Arc::clone(self), task.clone())));
         slot.state = State::Lent(Loan {
             member,
             status: Status::Active,
@@ -204,6 +197,19 @@ impl Lender {
             has_task_run: false,
         });
         task.wake_by_ref();
+    }
+
+    /// Lends the member out and stands by. Returns it afterwards, unless it has ended.
+    fn lend(
+        self: &Arc<Self>,
+        mut slot: MutexGuard<'_, Slot>,
+        member: Box<Member>,
+        task: &Waker,
+    ) -> Option<Box<Member>> {
+        let shared = Arc::clone(member.shared());
+        let start = shared.clock.now();
+        let (mut next_tick, mut stalled_ticks, mut has_found_work) = (start + TICK, 0, false);
+        self.begin_loan(&mut slot, member, task);
         while let State::Lent(loan) = &mut slot.state
             && loan.is_active()
         {

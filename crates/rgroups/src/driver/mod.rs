@@ -27,6 +27,8 @@ pub(crate) mod state;
 #[cfg(unix)]
 pub(crate) mod task;
 pub(crate) mod task_id;
+#[cfg(all(test, unix))]
+mod tests;
 pub(crate) mod thread;
 mod timer_deferral;
 pub(crate) mod timings;

@@ -366,10 +366,6 @@ impl Diagnose for SendError {
             SendError::TooLarge { .. } => {
                 Some("add FRAG2 to the stack to fragment messages".into())
             }
-            SendError::Encode { .. } => Some("send the payload as bytes".into()),
-            SendError::Unacknowledged { .. } => Some(
-                "check that the named members read their messages; one may be the sender".into(),
-            ),
             SendError::NoRsvp => Some("add RSVP to the stack; the presets include it".into()),
             SendError::SlowMember { .. } => Some(
                 "the listed members read too slowly: speed them up, or change slow_member in \

@@ -28,7 +28,7 @@ impl Cluster {
         node.end_turn(Time::ZERO);
         while let Some(op) = node.poll_raw() {
             if let RawOp::Datagram { bytes, .. } = op {
-                self.datagram_arrives(host, RawEvent::Datagram { from, bytes });
+                self.datagram_arrives(host, RawEvent::Datagram { from, bytes }, Bytes::new());
             }
         }
     }

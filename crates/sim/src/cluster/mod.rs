@@ -187,7 +187,7 @@ enum SimEvent {
     /// The node has input or a timer is due.
     Turn(Incarnation),
     /// A datagram arrives.
-    Datagram { to: Host, event: RawEvent, in_flight: Option<InFlight> },
+    Datagram { to: Host, event: RawEvent, plaintext: Bytes, in_flight: Option<InFlight> },
     /// A connection step is due.
     Stream(ConnectionEvent),
     /// The application consumes its next item.
@@ -242,7 +242,8 @@ pub struct Cluster {
     turn_count: u64,
     /// The bytes of all datagrams sent. A multicast counts once.
     wire_bytes: u64,
-    /// The number of messages that a full queue or the path MTU has dropped.
+    /// The number of messages that the path MTU or a full queue has dropped. The socket
+    /// buffer of a running process counts as a queue.
     dropped_by_path: u64,
     /// Padding added to every state, in bytes.
     padding: usize,
@@ -336,7 +337,8 @@ impl Cluster {
         self.turn_count
     }
 
-    /// Returns the number of messages that a full queue or the path MTU has dropped.
+    /// Returns the number of messages that the path MTU or a full queue has dropped. The socket
+    /// buffer of a running process counts as a queue.
     #[must_use]
     pub fn dropped_by_path(&self) -> u64 {
         self.dropped_by_path
@@ -561,11 +563,11 @@ impl Cluster {
         }
         match due {
             SimEvent::Turn(incarnation) => self.turn(incarnation),
-            SimEvent::Datagram { to, event, in_flight } => {
+            SimEvent::Datagram { to, event, plaintext, in_flight } => {
                 if let Some(in_flight) = in_flight {
                     self.count_arrival(to, &in_flight);
                 }
-                self.datagram_arrives(to, event);
+                self.datagram_arrives(to, event, plaintext);
             }
             SimEvent::Stream(step) => self.with_streams(|s, cx| s.step(step, cx)),
             SimEvent::Consume(incarnation) => self.consume_one(incarnation),
@@ -596,12 +598,20 @@ impl Cluster {
         self.history.entries.push(entry);
     }
 
-    fn datagram_arrives(&mut self, to: Host, event: RawEvent) {
+    /// `plaintext` is the packet before it was sealed, or empty if it has no messages of a member.
+    fn datagram_arrives(&mut self, to: Host, event: RawEvent, plaintext: Bytes) {
         let Some(process) = self.members[to.0].process.as_mut() else { return };
         let incarnation = process.incarnation;
         if process.queue(event) {
             self.wake(incarnation, self.settings.turn_delay);
+        } else if !process.frozen {
+            self.count_path_drop(plaintext);
         }
+    }
+
+    fn count_path_drop(&mut self, packet: Bytes) {
+        let frame = rgroups_core::wire::Frame::decode(packet);
+        self.dropped_by_path += frame.map_or(0, |f| f.messages().len() as u64);
     }
 
     /// Runs `f` on the connections and performs the resulting effects.

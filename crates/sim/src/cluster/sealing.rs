@@ -118,7 +118,9 @@ impl Cluster {
             let Some(to) = self.streams.host_at(peer.ip()) else { continue };
             for at in self.network.arrivals(host, to, bytes.len(), self.now, &mut self.rng) {
                 let event = RawEvent::Datagram { from: source(host, via), bytes: bytes.clone() };
-                self.event_queue.schedule(at, SimEvent::Datagram { to, event, in_flight: None });
+                let datagram =
+                    SimEvent::Datagram { to, event, plaintext: Bytes::new(), in_flight: None };
+                self.event_queue.schedule(at, datagram);
             }
         }
     }

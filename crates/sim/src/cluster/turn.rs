@@ -413,8 +413,7 @@ impl Cluster {
         let drops = self.network.path_drops();
         let arrivals = self.network.arrivals(from, to, length, self.now, &mut self.rng);
         if self.network.path_drops() > drops {
-            let frame = rgroups_core::wire::Frame::decode(filtered.packet.clone());
-            self.dropped_by_path += frame.map_or(0, |f| f.messages().len() as u64);
+            self.count_path_drop(filtered.packet.clone());
         }
         let in_flight = self.count_departure(from, to, &filtered.packet, &arrivals);
         for at in arrivals {
@@ -430,8 +429,9 @@ impl Cluster {
                     RawEvent::Datagram { from: addresses::transport(from), bytes }
                 }
             };
-            self.event_queue
-                .schedule(at + filtered.extra_delay, SimEvent::Datagram { to, event, in_flight });
+            let plaintext = filtered.packet.clone();
+            let datagram = SimEvent::Datagram { to, event, plaintext, in_flight };
+            self.event_queue.schedule(at + filtered.extra_delay, datagram);
         }
     }
 

@@ -8,8 +8,7 @@ use std::path::Path;
 
 /// Scenarios that still fail, once for each invariant that they violate. Remove an entry with its
 /// fix.
-const KNOWN_FAILING: &[(&str, Invariant)] =
-    &[("inherited-joiner-is-unreachable", Invariant::SuspicionAccuracy)];
+const KNOWN_FAILING: &[(&str, Invariant)] = &[];
 
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {

@@ -129,6 +129,29 @@ fn group_without_seeds_merges_and_finds_a_restarted_seed() {
 }
 
 #[test]
+#[ignore = "needs time"]
+fn partition_without_seeds_merges_after_many_later_crashes() {
+    for seed in 0..3 {
+        let (mut c, names) = cluster(seed, with_seeds(1), 63);
+        start(&mut c, &names, seed);
+        assert_group(&mut c, &names, 4);
+        c.crash("A");
+        assert_group(&mut c, &names[1..], 15);
+        let (left, right) = names[1..].split_at(31);
+        let sides = [left, right].map(|side| side.iter().map(String::as_str).collect::<Vec<_>>());
+        c.partition(&[&sides[0], &sides[1]]);
+        for side in [left, right] {
+            assert_group(&mut c, side, 30);
+            side[1..].iter().for_each(|name| c.crash(name));
+            assert_group(&mut c, &side[..1], 30);
+        }
+        c.heal();
+        // One of the 32 tracked members is alive, and its turn comes within 15 rounds of 5 s.
+        assert_group(&mut c, &[left[0].clone(), right[0].clone()], 80);
+    }
+}
+
+#[test]
 fn reused_address_does_not_merge_deployments() {
     let ends: [fn(&mut Cluster, &str); 3] = [Cluster::leave, Cluster::crash, Cluster::power_off];
     for seed in 0..36 {

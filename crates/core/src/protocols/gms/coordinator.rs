@@ -232,6 +232,12 @@ impl Gms {
             self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
         }
         let is_pending = self.needs_tail_repair(&view, cx);
+        if is_pending {
+            // A successor needs the joiners' addresses if this member fails before it installs.
+            let others = view.members.iter().copied().filter(|m| *m != local);
+            let (to, members) = others.partition(|m| self.is_member(*m));
+            cx.raise(Dir::Down, crate::DiscoveryEvent::ShareAddresses { to, members });
+        }
         let use_delta = self.config.use_delta_views && self.full_view_sent;
         let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
         self.list_voluntary_leavers(&mut announcement, local);

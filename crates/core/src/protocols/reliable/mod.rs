@@ -26,12 +26,18 @@ pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
 }
 
 /// Like [`sequence_number`], but also for a multicast that is retransmitted by unicast.
-pub(crate) fn carried_seqno(m: &wire::Message) -> Option<i64> {
+fn carried_seqno(m: &wire::Message) -> Option<i64> {
     let retransmitted = |id| match m.headers.get(id)? {
         wire::Header::NakAck(wire::header::NakAckHeader::XmitRsp(seqno)) => Some(*seqno),
         _ => None,
     };
     sequence_number(m).or_else(|| RELIABLE_MULTICAST_IDS.into_iter().find_map(retransmitted))
+}
+
+/// Returns the identity of a reliable message, which its retransmissions share.
+pub(crate) fn id_of(m: &crate::Message) -> Option<crate::stack::query::MessageId> {
+    let sender = m.src.as_ref().and_then(wire::Address::uuid);
+    Some((sender, connection_id(m), carried_seqno(m)?))
 }
 
 /// Returns the id of the connection that carried a unicast.

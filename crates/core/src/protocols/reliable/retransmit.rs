@@ -202,7 +202,7 @@ impl Counters {
         cx.send_down(request(from.into(), id, header, list));
     }
 
-    /// Retransmits, counts and traces message `seqno` of `of`. `to` is `None` for a multicast.
+    /// Like [`send_unless_queued`], and counts message `seqno` of `of`. A multicast has no `to`.
     pub(super) fn resend(
         &mut self,
         to: Option<Uuid>,
@@ -210,10 +210,13 @@ impl Counters {
         seqno: i64,
         m: Message,
         cx: &mut Cx<'_>,
-    ) {
-        self.resent += 1;
-        cx.trace(|| Trace::Retransmitted { to, of, seqno });
-        cx.send_down(Message { priority: crate::Priority::Retransmission, ..m });
+    ) -> bool {
+        let is_sent = send_unless_queued(m, cx);
+        if is_sent {
+            self.resent += 1;
+            cx.trace(|| Trace::Retransmitted { to, of, seqno });
+        }
+        is_sent
     }
 
     /// Reports the counters. `resent` is JGroups' name for this layer's retransmission counter.
@@ -223,6 +226,18 @@ impl Counters {
         out("numbers_requested", self.numbers_requested);
         out(resent, self.resent);
     }
+}
+
+/// Sends the retransmission `m` and returns `true`, unless the transport still has a copy queued.
+pub(super) fn send_unless_queued(mut m: Message, cx: &mut Cx<'_>) -> bool {
+    m.src.get_or_insert_with(|| cx.local().into());
+    let to = m.dest.as_ref().and_then(Address::uuid);
+    let is_queued = |id| cx.ask_below(|reply| crate::Query::IsQueued(id, to, reply));
+    if super::id_of(&m).and_then(is_queued) == Some(true) {
+        return false;
+    }
+    cx.send_down(Message { priority: crate::Priority::Retransmission, ..m });
+    true
 }
 
 /// Reports a retransmission request to congestion control if it comes from a JGroups member. An

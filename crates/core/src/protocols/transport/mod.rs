@@ -185,12 +185,9 @@ impl Transport {
     /// Routes an outgoing message, which already has its transport header, according to its
     /// priority.
     ///
-    /// Over UDP there are two exceptions. A retransmission is dropped if congestion control still
-    /// has the original message queued. A [`Priority::AfterMulticasts`] unicast is held back for as
-    /// long as multicasts are queued.
+    /// Over UDP, a [`Priority::AfterMulticasts`] unicast is held back while multicasts are queued.
     fn schedule(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
         match (msg.priority, &self.paths) {
-            (Priority::Retransmission, Some(paths)) if paths.is_queued(&msg) => return,
             (Priority::AfterMulticasts, Some(_)) => return self.send_after_multicasts(msg, cx),
             // Only application messages have a nonzero `serial`. One that still has the default
             // priority bypassed the reliable layers. It is treated as data, so that congestion
@@ -375,6 +372,7 @@ impl Protocol for Transport {
             Query::HasMulticast(reply) => reply.send(self.config.multicasts()),
             Query::Suspects(reply) => reply.send(self.lost_connections.as_ref()?.suspicions()),
             Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),
+            Query::IsQueued(id, to, reply) => reply.send(self.paths.as_ref()?.is_queued(*id, *to)),
             Query::RoundTripTime(member, reply) => {
                 reply.send(self.paths.as_ref()?.round_trip_time(*member)?)
             }

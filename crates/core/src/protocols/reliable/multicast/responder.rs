@@ -121,12 +121,12 @@ impl ReliableMulticast {
                 ResendMode::InFlight => continue,
                 ResendMode::Multicast => (None, retransmission(kept, of)),
                 ResendMode::Unicast => {
-                    self.counters.xmit_rsps_sent += 1;
                     (Some(requester), xmit_response(kept, of, seqno, requester, self.settings.id))
                 }
             };
             bytes += copy.length();
-            self.requests.resend(to, of, seqno, copy, cx);
+            let is_sent = self.requests.resend(to, of, seqno, copy, cx);
+            self.counters.xmit_rsps_sent += u64::from(is_sent && to.is_some());
             if bytes > MAX_RESENT_BYTES {
                 break;
             }
@@ -153,7 +153,7 @@ impl ReliableMulticast {
             if !self.acks.iter().any(|acks| acks.is_confirmed(member, seqno)) {
                 let copy =
                     xmit_response(placeholder(), cx.local(), seqno, member, self.settings.id);
-                cx.send_down(copy);
+                retransmit::send_unless_queued(copy, cx);
             }
         }
     }
@@ -171,7 +171,6 @@ fn retransmission(kept: wire::Message, of: Uuid) -> Message {
     let mut copy = Message::from(kept);
     copy.src = Some(of.into());
     copy.hints = Hints::DONT_LOOPBACK;
-    copy.priority = crate::Priority::Retransmission;
     copy
 }
 

@@ -24,8 +24,8 @@ impl ReliableMulticast {
                     return;
                 }
                 let copy = xmit_response(kept, local, *seqno, *member, self.settings.id);
-                self.counters.xmit_rsps_sent += 1;
-                self.requests.resend(Some(*member), local, *seqno, copy, cx);
+                let is_sent = self.requests.resend(Some(*member), local, *seqno, copy, cx);
+                self.counters.xmit_rsps_sent += u64::from(is_sent);
             }
         }
     }

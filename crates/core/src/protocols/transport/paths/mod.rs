@@ -27,7 +27,7 @@ use super::bundler::{Content, Target};
 use super::packet::Packet;
 use crate::SocketLimits;
 use crate::stack::net::Route;
-use crate::stack::query::Outstanding;
+use crate::stack::query::{MessageId, Outstanding};
 use crate::types::capabilities::is_rgroups;
 use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid, VecMap};
 use alloc::collections::BTreeSet;
@@ -131,13 +131,6 @@ impl Paths {
         self.expire_non_members(cx);
     }
 
-    /// Schedules the removal of the path to `dest`, which may be new, if that is not a member.
-    fn schedule_expiry(dest: Option<Uuid>, cx: &mut Cx<'_>) {
-        if dest.is_some_and(|peer| !cx.is_member(peer)) {
-            cx.arm_by(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
-        }
-    }
-
     pub(super) fn expire_non_members(&mut self, cx: &mut Cx<'_>) {
         self.paths.retain(|m, path| cx.is_member(*m) || !path.unicast_queue.is_empty());
         if self.paths.keys().any(|m| !cx.is_member(*m)) {
@@ -181,11 +174,10 @@ impl Paths {
         })
     }
 
-    /// Returns whether the retransmission `m` is redundant, because its message is still queued.
-    #[inline(never)]
-    pub(super) fn is_queued(&self, m: &Message) -> bool {
-        let path = m.dest.as_ref().and_then(|dest| self.paths.get(&dest.uuid()?));
-        self.multicast_queue.holds(m) || path.is_some_and(|p| p.unicast_queue.holds(m))
+    /// Returns whether a copy of message `id` is still queued for `dest`.
+    pub(super) fn is_queued(&self, id: MessageId, dest: Option<Uuid>) -> bool {
+        let path = dest.and_then(|dest| self.paths.get(&dest));
+        self.multicast_queue.holds(id) || path.is_some_and(|p| p.unicast_queue.holds(id))
     }
 
     /// Sends a packet, or queues its data until the window and the pacer allow it.
@@ -201,7 +193,7 @@ impl Paths {
         if packet.frame.content.only_has(Priority::Control) {
             return self.emit(dest, packet, cx);
         }
-        if self.queue(dest).is_empty()
+        if self.queue(dest, cx).is_empty()
             && let Some(limits) = self.capacity(dest, cx)
         {
             return self.emit_data(dest, packet, &limits, cx);
@@ -209,7 +201,7 @@ impl Paths {
         for (priority, part) in packet.split_by_priority(cx) {
             if priority == Priority::Control {
                 self.emit(dest, part, cx);
-            } else if self.queue(dest).push(part, priority) {
+            } else if self.queue(dest, cx).push(part, priority) {
                 self.backlogged.extend(dest);
             } else {
                 cx.drop_from_peer(DropReason::OverLimit, dest);
@@ -230,16 +222,16 @@ impl Paths {
             return;
         }
         for dest in core::mem::take(&mut self.backlogged).into_iter().map(Some).chain([None]) {
-            while !self.queue(dest).is_empty()
+            while !self.queue(dest, cx).is_empty()
                 && let Some(limits) = self.capacity(dest, cx)
-                && let Some(packet) = self.queue(dest).pop()
+                && let Some(packet) = self.queue(dest, cx).pop()
             {
                 match (dest, packet.frame.target) {
                     (None, Target::Member(member, _)) => self.emit(Some(member), packet, cx),
                     _ => self.emit_data(dest, packet, &limits, cx),
                 }
             }
-            if !self.queue(dest).is_empty() {
+            if !self.queue(dest, cx).is_empty() {
                 self.backlogged.extend(dest);
             }
         }
@@ -248,14 +240,18 @@ impl Paths {
     /// Sends all queued packets regardless of the windows, because the transport is stopping.
     pub(super) fn drain(&mut self, cx: &mut Cx<'_>) {
         for dest in core::mem::take(&mut self.backlogged).into_iter().map(Some).chain([None]) {
-            while let Some(packet) = self.queue(dest).pop() {
+            while let Some(packet) = self.queue(dest, cx).pop() {
                 packet.emit(cx);
             }
         }
     }
 
-    fn path(&mut self, member: Uuid) -> &mut Path {
+    /// Returns the path to `member`, and creates it if necessary. A path to a non-member expires.
+    fn path(&mut self, member: Uuid, cx: &mut Cx<'_>) -> &mut Path {
         self.paths.entry(member).or_insert_with(|| {
+            if !cx.is_member(member) {
+                cx.arm_by(EXPIRY_TIMER, cx.now + NON_MEMBER_EXPIRY);
+            }
             let mtu = self
                 .link_size
                 .filter(|_| is_rgroups(member))
@@ -264,9 +260,9 @@ impl Paths {
         })
     }
 
-    fn queue(&mut self, dest: Option<Uuid>) -> &mut SendQueue {
+    fn queue(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) -> &mut SendQueue {
         match dest {
-            Some(member) => &mut self.path(member).unicast_queue,
+            Some(member) => &mut self.path(member, cx).unicast_queue,
             None => &mut self.multicast_queue,
         }
     }
@@ -274,14 +270,8 @@ impl Paths {
     /// Returns the limits of `dest` if they allow another packet now. Otherwise makes sure that a
     /// response or a timer will unblock the queue.
     fn capacity(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) -> Option<Limits> {
-        let limits = match self.queue(dest).limits {
-            Some(limits) => limits,
-            None => {
-                Self::schedule_expiry(dest, cx);
-                self.compute_limits(dest)
-            }
-        };
-        let queue = self.queue(dest);
+        let limits = self.queue(dest, cx).limits.unwrap_or_else(|| self.compute_limits(dest));
+        let queue = self.queue(dest, cx);
         queue.limits = Some(limits);
         if queue.sent.bytes >= limits.send_upto {
             if queue.unprobed_bytes() >= limits.probe_interval {
@@ -323,7 +313,7 @@ impl Paths {
     fn emit_data(&mut self, dest: Option<Uuid>, packet: Packet, limits: &Limits, cx: &mut Cx<'_>) {
         let size = packet.frame.size;
         self.emit(dest, packet, cx);
-        let queue = self.queue(dest);
+        let queue = self.queue(dest, cx);
         queue.charge(size, limits, cx.now);
         if queue.unprobed_bytes() >= limits.probe_interval {
             self.probe(dest, cx);

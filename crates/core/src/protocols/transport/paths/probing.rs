@@ -31,15 +31,16 @@ impl Paths {
     #[cold]
     pub(super) fn probe(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let kind = if dest.is_some() { TrafficKind::Unicast } else { TrafficKind::Multicast };
-        let queue = self.queue(dest);
+        let queue = self.queue(dest, cx);
         let checkpoint = queue.next_checkpoint(cx.now);
         let previous = core::mem::replace(&mut queue.last_probe, checkpoint);
         self.send_probe(Probe::Feedback(kind, checkpoint.seq), dest, Body::Empty, cx);
         // The probe counts even if the destination has no address.
-        self.queue(dest).sent.packets = self.queue(dest).sent.packets.max(checkpoint.sent.packets);
+        let sent = &mut self.queue(dest, cx).sent;
+        sent.packets = sent.packets.max(checkpoint.sent.packets);
         self.multicast_queue.limits = None;
         for member in self.recipients(dest) {
-            self.path(member).on_probe(kind, previous, checkpoint);
+            self.path(member, cx).on_probe(kind, previous, checkpoint);
             self.search_mtu(member, false, cx);
         }
     }
@@ -179,7 +180,7 @@ impl Paths {
         let mut repeat_multicast = false;
         for member in due.map(|(member, _)| *member).collect::<Vec<_>>() {
             let (numbered, ip_multicast) = (is_rgroups(member), self.ip_multicast);
-            let path = self.path(member);
+            let path = self.path(member, cx);
             let mut repeat_unicast = path.on_timer(TrafficKind::Unicast, numbered, now);
             if path.on_timer(TrafficKind::Multicast, numbered, now) {
                 repeat_multicast = true;
@@ -258,7 +259,7 @@ impl Paths {
         cx: &mut Cx<'_>,
         step: impl FnOnce(&mut MtuDiscovery, Duration, crate::Time) -> Option<SizeProbe>,
     ) {
-        let path = self.path(member);
+        let path = self.path(member, cx);
         let Some(mtu) = &mut path.mtu else { return };
         let before = mtu.size();
         let next = step(mtu, path.rtt.probe_timeout(), cx.now);
@@ -279,7 +280,7 @@ impl Paths {
         let overhead = padded(0).encode(cx).len();
         padded(size.saturating_sub(overhead)).emit(cx);
         self.send_probe(Probe::Echo(seq + 1), Some(member), Body::Empty, cx);
-        self.path(member).unicast_queue.sent.packets += 1;
+        self.path(member, cx).unicast_queue.sent.packets += 1;
     }
 
     /// Handles a packet that exceeds the confirmed datagram size, or that retransmits messages and
@@ -293,11 +294,10 @@ impl Paths {
         after_loss: bool,
         cx: &mut Cx<'_>,
     ) -> bool {
-        Self::schedule_expiry(dest, cx);
         let mut all_served = true;
         for member in self.recipients(dest) {
             self.search_mtu(member, after_loss, cx);
-            let mtu = self.path(member).mtu.as_ref();
+            let mtu = self.path(member, cx).mtu.as_ref();
             let is_dropped = mtu.is_some_and(|m| m.is_black_hole() && packet.frame.size > m.size());
             all_served &= is_dropped && self.send_segments(member, packet.encode(cx), cx);
         }

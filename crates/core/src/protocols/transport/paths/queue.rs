@@ -4,10 +4,11 @@
 //! the round-trip time.
 
 use super::probe::Probe;
-use crate::protocols::reliable;
+use crate::protocols::reliable::id_of;
 use crate::protocols::transport::bundler::Content;
 use crate::protocols::transport::packet::Packet;
-use crate::{Message, Priority, Time, Uuid};
+use crate::stack::query::MessageId;
+use crate::{Priority, Time};
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
@@ -43,14 +44,6 @@ pub(super) struct Limits {
     pub(super) probe_interval: u64,
     /// The pacing rate in bytes per second; `None` until the round-trip time is known.
     pub(super) rate: Option<f64>,
-}
-
-/// Identifies a reliable message: its sender, its unicast connection if any, and its seqno.
-type MessageId = (Option<Uuid>, Option<i16>, i64);
-
-fn id_of(m: &Message) -> Option<MessageId> {
-    let sender = m.src.as_ref().and_then(crate::wire::Address::uuid);
-    Some((sender, reliable::connection_id(m), reliable::carried_seqno(m)?))
 }
 
 /// The send queue of the group or of one member.
@@ -106,9 +99,9 @@ impl SendQueue {
         Some(packet)
     }
 
-    /// Returns whether the reliable message `m`, or a retransmission of it, is still queued.
-    pub(super) fn holds(&self, m: &Message) -> bool {
-        let Some(id @ (sender, connection, seqno)) = id_of(m) else { return false };
+    /// Returns whether the reliable message `id`, or a retransmission of it, is still queued.
+    pub(super) fn holds(&self, id: MessageId) -> bool {
+        let (sender, connection, seqno) = id;
         let oldest = self.data.iter().find_map(|packet| match &packet.frame.content {
             Content::Messages(messages) => messages.iter().find_map(id_of),
             Content::Run(start, _) => {

@@ -4,7 +4,7 @@
 //! and answers late reports.
 
 use super::super::super::payload_arena::PayloadArena;
-use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES};
+use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES, send_unless_queued};
 use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
@@ -120,7 +120,8 @@ impl ReliableMulticast {
                 }
                 messages += 1;
                 bytes += kept.length();
-                cx.send_down(responder::xmit_response(kept, theirs.of, n, to, self.settings.id));
+                let copy = responder::xmit_response(kept, theirs.of, n, to, self.settings.id);
+                send_unless_queued(copy, cx);
             }
             commit.delivery_sets.push((theirs.of, delivery_set.clone()));
         }
