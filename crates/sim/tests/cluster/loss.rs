@@ -7,7 +7,7 @@ use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
-use rgroups_sim::network::Link;
+use rgroups_sim::network::{Host, Link};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const MS: Duration = Duration::from_millis(1);
@@ -70,4 +70,20 @@ fn names_of_members_are_learned_under_loss() {
         let is_done = |c: &Cluster| NAMES.iter().all(|name| knows_all_names(c, name));
         assert!(c.run_until(10_000 * MS, is_done), "seed {seed}");
     }
+}
+
+#[test]
+fn repeated_requests_for_queued_messages_are_not_counted_as_retransmissions() {
+    // The retransmissions take five seconds on this link, and B repeats its request meanwhile.
+    let link = Link { delay: MS, ..Link::ethernet(1, 1_000_000) };
+    let mut c = Cluster::new(Settings { link, ..Settings::new(1, StackPlan::udp()) });
+    c.form(&["A", "B"]);
+    let to_b = Pattern { to: Some(Host(1)), ..Pattern::of_kind("NAKACK2", "MSG") };
+    c.add_rule(Rule::new(to_b, Action::Drop, Some(600)));
+    for _ in 0..700 {
+        c.send("A", &Outgoing::new(None, 1_000));
+    }
+    c.run_for(30_000 * MS);
+    let counted = c.gauge("A", "retransmissions");
+    assert!((600..1_000).contains(&counted), "{counted}");
 }

@@ -761,13 +761,18 @@ fn was_lost_in_partition(
 
 /// Returns every outage of a network link as (start, end, source host, destination host).
 fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
-    let mut link_outages: Vec<(Time, Time, Host, Host)> = Vec::new();
-    for f in &h.entries {
-        let EventKind::Partitioned(links) = &f.event else { continue };
-        for outage in link_outages.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
-            outage.1 = f.at;
+    let changes = h.entries.faults().filter_map(|entry| match &entry.event {
+        EventKind::Partitioned(links) => Some((entry.at, links)),
+        _ => None,
+    });
+    let mut changes = changes.peekable();
+    let mut link_outages = Vec::new();
+    while let Some((from, links)) = changes.next() {
+        let to = changes.peek().map_or(Time(u64::MAX), |(at, _)| *at);
+        // Each change lists all links that are down, and thousands of changes can share an instant.
+        if from < to {
+            link_outages.extend(links.iter().map(|(a, b)| (from, to, *a, *b)));
         }
-        link_outages.extend(links.iter().map(|(a, b)| (f.at, Time(u64::MAX), *a, *b)));
     }
     link_outages
 }
