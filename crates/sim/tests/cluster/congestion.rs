@@ -186,6 +186,24 @@ fn four_senders_share_a_port() {
     assert!(first >= last / 2, "{took:?}");
 }
 
+/// The queue of the port holds fewer than three minimum windows.
+#[test]
+#[ignore = "needs time"]
+fn many_senders_do_not_collapse_a_port() {
+    let (link, bytes) = (Link::ethernet(10, 32_000), 400_000);
+    for (members, to) in [(16, None), (30, Some("A"))] {
+        let names: Vec<String> = (0..members).map(rgroups_sim::swarm::node_name).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let mut c = group(1, link, &names);
+        let took = transfer(&mut c, &names[1..], &Outgoing::new(to, 10_000), bytes, "A");
+        let total = (members - 1) * bytes;
+        let used = utilization(link, total, *took.iter().max().unwrap());
+        let ports = if to.is_some() { 1 } else { members };
+        let drops_per_packet = c.network().path_drops() as f64 / (ports * total / link.mtu) as f64;
+        assert!(used >= 0.65 && drops_per_packet < 1.0, "{to:?}: {used}, {drops_per_packet}");
+    }
+}
+
 #[test]
 #[ignore = "needs time"]
 fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {

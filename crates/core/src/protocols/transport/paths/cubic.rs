@@ -16,8 +16,11 @@ const RENO_GROWTH: f64 = 3.0 * (1.0 - BETA) / (1.0 + BETA);
 
 /// The window before any feedback, in bytes.
 pub(super) const INITIAL_WINDOW: u64 = 32_000;
-/// The smallest window, in bytes. It holds two probe intervals.
+/// The bytes that may always be in flight: two probe intervals. Only the pacer enforces a smaller
+/// window, as in Swift (Kumar et al., 2020).
 pub(super) const MIN_WINDOW: u64 = 12_000;
+/// The number of minimum windows that a short switch queue holds. More senders share them.
+const MAX_FULL_SHARES: f64 = 2.0;
 
 /// The congestion window of one peer.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +29,8 @@ pub(super) struct Cubic {
     window: f64,
     /// The datagram size in bytes, which is the unit of growth.
     segment: f64,
+    /// This sender's fraction of the minimum window, at most 1.
+    share: f64,
     phase: Phase,
 }
 
@@ -48,11 +53,31 @@ impl Cubic {
     /// Creates the window for datagrams of `segment` bytes.
     pub(super) fn new(segment: u64) -> Self {
         let window = INITIAL_WINDOW.max(4 * segment) as f64;
-        Self { window, segment: segment as f64, phase: Phase::SlowStart }
+        Self { window, segment: segment as f64, share: 1.0, phase: Phase::SlowStart }
     }
 
     pub(super) fn window(&self) -> u64 {
         self.window as u64
+    }
+
+    /// Divides the minimum window among the members that are sending to the peer.
+    pub(super) fn set_senders(&mut self, senders: u8) {
+        self.share = (MAX_FULL_SHARES / f64::from(senders)).min(1.0);
+        self.window = self.window.max(self.minimum());
+    }
+
+    /// Returns whether the peer has so many senders that they share the minimum window.
+    pub(super) fn is_incast(&self) -> bool {
+        self.share < 1.0
+    }
+
+    fn minimum(&self) -> f64 {
+        (MIN_WINDOW as f64).max(2.0 * self.segment) * self.share
+    }
+
+    /// Returns the unit of growth in bytes. A whole segment would multiply a very small window.
+    fn growth_unit(&self) -> f64 {
+        self.segment * (self.window / MIN_WINDOW as f64).min(1.0)
     }
 
     pub(super) fn is_in_slow_start(&self) -> bool {
@@ -67,17 +92,18 @@ impl Cubic {
     /// Grows the window for `bytes` that have left the network. Without `reno_friendly`, only the
     /// cubic function applies, which grows slowly enough for a peer that reports loss late.
     pub(super) fn on_ack(&mut self, bytes: u64, rtt: Duration, reno_friendly: bool, now: Time) {
+        let unit = self.growth_unit();
         let Phase::Avoidance { since, w_max, k, w_reno } = &mut self.phase else {
             self.window += bytes as f64;
             return;
         };
         let round_trips = (bytes as f64 / self.window).min(1.0);
         let t = (now.since(*since) + rtt).as_secs_f64() - *k;
-        let target = (*w_max + C * t * t * t * self.segment).clamp(self.window, self.window * 1.5);
+        let target = (*w_max + C * t * t * t * unit).clamp(self.window, self.window * 1.5);
         self.window += (target - self.window) * round_trips;
         if reno_friendly {
             let growth = if *w_reno < *w_max { RENO_GROWTH } else { 1.0 };
-            *w_reno += growth * self.segment * round_trips;
+            *w_reno += growth * unit * round_trips;
             self.window = self.window.max(*w_reno);
         }
     }
@@ -95,8 +121,8 @@ impl Cubic {
             Phase::Avoidance { w_max, .. } if window < w_max => (window * (1.0 + BETA) / 2.0, BETA),
             Phase::Avoidance { .. } => (window, BETA),
         };
-        self.window = (window * factor).max(MIN_WINDOW as f64).max(2.0 * self.segment);
-        let k = cube_root((w_max - self.window).max(0.0) / (C * self.segment));
+        self.window = (window * factor).max(self.minimum());
+        let k = cube_root((w_max - self.window).max(0.0) / (C * self.growth_unit()));
         self.phase = Phase::Avoidance { since: now, w_max, k, w_reno: self.window };
         true
     }

@@ -90,11 +90,10 @@ impl Feedback {
 
     pub(super) fn deadline(&self) -> Option<Time> {
         let wait = self.wait?;
-        Some(if self.unresponsive {
-            wait.retry_at
-        } else {
-            wait.retry_at.min(wait.unresponsive_at)
-        })
+        if self.unresponsive {
+            return Some(wait.retry_at);
+        }
+        Some(wait.retry_at.min(wait.unresponsive_at))
     }
 
     pub(super) fn on_probe(&mut self, probe: Checkpoint, rtt: &RttEstimator) {

@@ -107,7 +107,7 @@ impl Path {
         self.feedback[kind as usize].as_ref()
     }
 
-    /// Returns the bytes that may be in flight to the peer.
+    /// Returns the bytes that may be sent to the peer per round trip.
     pub(super) fn window(&self) -> u64 {
         self.loss_based_window().min(self.delay.limit())
     }
@@ -118,15 +118,17 @@ impl Path {
 
     /// Returns the limits that this peer imposes on traffic of this kind, if it receives any.
     pub(super) fn limits(&self, kind: TrafficKind) -> Option<Limits> {
-        let (feedback, window) = (self.feedback(kind)?, self.window());
-        let rate = |rtt: Duration| PACING_GAIN * window as f64 / rtt.as_secs_f64().max(1e-6);
+        let (feedback, window) = (self.feedback(kind)?, self.window().max(MIN_WINDOW));
+        let rate = |rtt: Duration| PACING_GAIN * self.window() as f64 / rtt.as_secs_f64().max(1e-6);
         // The window opens in steps of one probe interval, so more probes make smaller bursts.
         let spacings = self.rtt.min().unwrap_or_default().div_duration_f64(PROBE_SPACING) as u64;
         let probe_interval = (window / spacings.clamp(PROBES_PER_WINDOW.0, PROBES_PER_WINDOW.1))
             .max(MIN_WINDOW / 2)
             .max(2 * self.segment);
         if feedback.is_unresponsive() {
-            let rate = self.rtt.smoothed().map(rate);
+            // Congestion may have dropped every probe so far. A JGroups member may never respond.
+            let assumed_rtt = self.mtu.is_some().then(|| self.rtt.probe_timeout());
+            let rate = self.rtt.smoothed().or(assumed_rtt).map(rate);
             return Some(Limits { send_upto: u64::MAX, probe_interval, rate });
         }
         // Each kind keeps a quarter of the window, so that neither can starve the other.
@@ -136,7 +138,7 @@ impl Path {
             send_upto: feedback.acked_bytes() + available,
             // A full window always contains a probe, whose response opens it again.
             probe_interval: probe_interval.min(available / 2),
-            rate: self.base_rtt().map(rate),
+            rate: self.pacing_rtt().map(rate),
         })
     }
 
@@ -175,6 +177,7 @@ impl Path {
         }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
+            self.cubic.set_senders(report.senders);
         }
         if kind == TrafficKind::Multicast && self.multicast_route != MulticastRoute::Unicast {
             self.multicast_route = MulticastRoute::WORKING;
@@ -214,9 +217,13 @@ impl Path {
         }
     }
 
-    /// Returns the average round-trip time of the path without a queue.
-    fn base_rtt(&self) -> Option<Duration> {
+    /// Returns the time over which the pacer spreads a window: the average round-trip time without a
+    /// queue, or with it if only the pacer enforces the window.
+    fn pacing_rtt(&self) -> Option<Duration> {
         let (min, smoothed) = self.rtt.min().zip(self.rtt.smoothed())?;
+        if self.window() < MIN_WINDOW {
+            return Some(smoothed);
+        }
         let reorders = self.loss_detector.reordering_window() > 0;
         Some(if reorders { smoothed.min(min + self.rtt.jitter()) } else { min })
     }
@@ -226,18 +233,18 @@ impl Path {
     fn reduce_window(&mut self, acked: &Acked, lost: u64, now: Time) -> bool {
         self.loss_detector.on_congestion();
         let before = self.cubic;
-        let reduced = self.cubic.on_congestion(acked.sent_after, self.loss_based_window(), now);
+        let mut in_use = self.loss_based_window();
+        if self.cubic.is_incast() {
+            // Many senders can exceed the capacity tenfold, so start from the part that arrived.
+            in_use = in_use * acked.packets.saturating_sub(lost) / acked.packets.max(1);
+        }
+        let reduced = self.cubic.on_congestion(acked.sent_after, in_use, now);
         if reduced {
             let reordering_window = self.loss_detector.reordering_window();
             let missing = (lost + reordering_window).cast_signed();
             let until = now + acked.rtt * UNDO_ROUND_TRIPS;
-            self.reduction.get_or_insert(Reduction {
-                before,
-                missing,
-                peak: missing,
-                reordering_window,
-                until,
-            });
+            let reduction = Reduction { before, missing, peak: missing, reordering_window, until };
+            self.reduction.get_or_insert(reduction);
             if self.loss.on_reduction() {
                 self.cubic.restart_slow_start();
             }

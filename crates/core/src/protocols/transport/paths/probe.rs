@@ -70,12 +70,14 @@ pub(super) struct Report {
     pub(super) packets: u32,
     /// The bytes that the sender may have in flight without overflowing the receiver's socket.
     pub(super) receive_window: u32,
+    /// The number of members that are sending to the receiver, up to 255.
+    pub(super) senders: u8,
 }
 
 impl Report {
     pub(super) fn encode(self) -> Body {
         let (packets, window) = (self.packets.to_be_bytes(), self.receive_window.to_be_bytes());
-        Body::bytes([&[VERSION][..], &packets, &window].concat())
+        Body::bytes([&[VERSION][..], &packets, &window, &[self.senders]].concat())
     }
 
     pub(super) fn decode(body: &Body) -> Option<Self> {
@@ -83,6 +85,7 @@ impl Report {
         Some(Self {
             packets: u32::from_be_bytes(*packets),
             receive_window: u32::from_be_bytes(*rest.first_chunk()?),
+            senders: rest.get(4).copied().unwrap_or(1),
         })
     }
 }
@@ -123,8 +126,10 @@ mod tests {
         ] {
             assert_eq!((probe.index(), Probe::from_index(index)), (index, probe));
         }
-        let report = Report { packets: 7, receive_window: 1_000_000 };
+        let report = Report { packets: 7, receive_window: 1_000_000, senders: 3 };
         let body = Body::bytes(&b"\x01\x00\x00\x00\x07\x00\x0f\x42\x40"[..]);
+        assert_eq!(Report::decode(&body), Some(Report { senders: 1, ..report }));
+        let body = Body::bytes(&b"\x01\x00\x00\x00\x07\x00\x0f\x42\x40\x03"[..]);
         assert_eq!((report.encode(), Report::decode(&body)), (body, Some(report)));
         let segment = Segment { index: 1, count: 2, bytes: Bytes::from_static(b"\xab") };
         let body = Body::bytes(&b"\x01\x01\x02\xab"[..]);

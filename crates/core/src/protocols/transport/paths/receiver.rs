@@ -1,8 +1,8 @@
 //! The receiving side of congestion control: counts the packets of each sender, answers probes and
 //! reassembles segmented packets.
 //!
-//! A response tells the sender how many of its packets have arrived, and its share of the socket's
-//! receive buffer.
+//! A response tells the sender how many of its packets have arrived, its share of the socket's
+//! receive buffer, and the number of senders.
 
 use super::TrafficKind;
 use super::probe::{Report, Segment};
@@ -67,11 +67,12 @@ impl Receiver {
             sender.last_probe = cx.now;
             sender.packets[kind as usize]
         });
-        // This member's own multicasts arrive in the same socket, so it counts as a sender.
         let is_active = |s: &&Sender| cx.now.since(s.last_probe) < ACTIVE_FOR;
-        let senders = self.senders.values().filter(is_active).count() as u64 + 1;
-        let window = cx.group().socket.receive_buffer.map_or(u64::MAX, |bytes| bytes / senders);
-        Report { packets, receive_window: u32::try_from(window).unwrap_or(u32::MAX) }
+        let senders = self.senders.values().filter(is_active).count() as u64;
+        // This member's own multicasts arrive in the same socket, so they take a share too.
+        let window = cx.group().socket.receive_buffer.unwrap_or(u64::MAX) / (senders + 1);
+        let receive_window = u32::try_from(window).unwrap_or(u32::MAX);
+        Report { packets, receive_window, senders: u8::try_from(senders).unwrap_or(u8::MAX) }
     }
 
     /// Adds a segment of the packet `number`, and returns the packet if it is complete. A segment
