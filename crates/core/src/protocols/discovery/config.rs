@@ -187,7 +187,7 @@ attributes! {
         /// Maximum number of members listed in one request or response. Default 500.
         max_members_in_discovery_request: u32 = 500,
         /// Whether the coordinator sends the members of a new view each other's addresses. Default
-        /// true.
+        /// true. A merge or a tail repair sends the addresses that it needs regardless.
         send_cache_on_join: bool = true,
     }
 }

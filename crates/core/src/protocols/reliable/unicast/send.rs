@@ -66,18 +66,21 @@ impl SendConnection {
         self.state = ConnectionState::Open;
     }
 
-    /// Returns a probe, which follows the last message of a burst because the receiver cannot
+    /// Sends a probe, which follows the last message of a burst because the receiver cannot
     /// detect the loss of that message. An overdue acknowledgement also causes a probe: a slow link
     /// or application may have delayed it, and a retransmission would add to the backlog.
-    fn probe(&self) -> Extension {
-        Extension::UnicastProbe { conn_id: self.conn_id, highest: self.window.received() }
+    fn probe(&self, peer: Uuid, cx: &mut Cx<'_>) {
+        let (conn_id, highest) = (self.conn_id, self.window.received());
+        let mut m = wire::Message::of_extension(peer, Extension::UnicastProbe { conn_id, highest });
+        // A probe that overtook the messages would make them appear lost.
+        m.flags.remove(Flags::OOB);
+        cx.send_down(Message { priority: crate::Priority::Data, ..m.into() });
     }
 
     /// Restarts the tail loss probes.
     fn schedule_probes(&mut self, cx: &mut Cx<'_>) {
         self.probes = &PROBES;
-        let first = cx.now + PROBES[0];
-        cx.arm_by(PROBE, first);
+        cx.arm_by(PROBE, cx.now + PROBES[0]);
     }
 
     fn new(conn_id: i16, now: Time) -> Self {
@@ -124,14 +127,14 @@ impl SendConnection {
         !(moved && many) && now.since(self.used_at) >= interval + interval / 2
     }
 
-    /// Returns whether `timestamp` is newer than all timestamps seen, and records it if so.
+    /// Records `timestamp` and returns the connection, unless it has seen that one or a newer one.
     /// Timestamps wrap, so they are compared by difference.
-    fn is_fresh(&mut self, timestamp: i32) -> bool {
-        let fresh = self.timestamp == 0 || timestamp.wrapping_sub(self.timestamp) > 0;
-        if fresh {
-            self.timestamp = timestamp;
+    fn accept_timestamp(&mut self, timestamp: i32) -> Option<&mut Self> {
+        if self.timestamp != 0 && timestamp.wrapping_sub(self.timestamp) <= 0 {
+            return None;
         }
-        fresh
+        self.timestamp = timestamp;
+        Some(self)
     }
 }
 
@@ -233,12 +236,9 @@ impl ReliableUnicast {
     ) {
         self.counters.acks_received += 1;
         let conn = self.sends.get_mut(&peer).filter(|c| c.conn_id == conn_id);
-        let Some(conn) = conn else {
+        let Some(conn) = conn.and_then(|c| c.accept_timestamp(timestamp)) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
-        if !conn.is_fresh(timestamp) {
-            return cx.drop_from_peer(DropReason::Stale, Some(peer));
-        }
         if conn.window.acknowledge(seqno) {
             conn.oldest_unacked_since = cx.now;
             for id in conn.syncs.take_acknowledged(seqno) {
@@ -251,12 +251,10 @@ impl ReliableUnicast {
     /// oldest unacknowledged message, marked as the first.
     #[cold]
     pub(super) fn send_first(&mut self, peer: Uuid, timestamp: i32, cx: &mut Cx<'_>) {
-        let Some(conn) = self.sends.get_mut(&peer).filter(|c| c.has_unacknowledged()) else {
+        let conn = self.sends.get_mut(&peer).filter(|c| c.has_unacknowledged());
+        let Some(conn) = conn.and_then(|c| c.accept_timestamp(timestamp)) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
-        if !conn.is_fresh(timestamp) {
-            return cx.drop_from_peer(DropReason::Stale, Some(peer));
-        }
         let seqno = conn.window.low().wrapping_add(1);
         let header = UnicastHeader::Data { seqno, conn_id: conn.conn_id, first: true };
         let Some(first) = conn.window.get(seqno) else { return };
@@ -304,7 +302,6 @@ impl ReliableUnicast {
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
-        let mut probes = Vec::new();
         let mut waiting = false;
         self.sends.retain(|peer, conn| {
             if !conn.has_unacknowledged() {
@@ -320,13 +317,12 @@ impl ReliableUnicast {
                 return true;
             }
             if capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
-                probes.push((*peer, conn.probe()));
+                conn.probe(*peer, cx);
             } else if let Some(m) = conn.window.get(last) {
                 self.requests.resend(Some(*peer), cx.local(), last, m.into(), cx);
             }
             true
         });
-        self.probe(probes, cx);
         if waiting {
             self.schedule.tick_later(cx);
         }
@@ -334,16 +330,15 @@ impl ReliableUnicast {
 
     /// Probes the members that have not acknowledged the last message of a finished burst.
     pub(super) fn probe_idle_connections(&mut self, cx: &mut Cx<'_>) {
-        let mut probes = Vec::new();
         for (peer, conn) in &mut self.sends {
             if conn.next_probe().is_some_and(|at| at <= cx.now) {
                 let over = conn.probes.partition_point(|after| conn.used_at + *after <= cx.now);
                 conn.probes = &conn.probes[over..];
-                let probe = conn.probe();
-                probes.extend(cx.is_member(*peer).then_some((*peer, probe)));
+                if cx.is_member(*peer) {
+                    conn.probe(*peer, cx);
+                }
             }
         }
-        self.probe(probes, cx);
         if let Some(next) = self.sends.values().filter_map(SendConnection::next_probe).min() {
             cx.arm(PROBE, next);
         }
@@ -353,10 +348,9 @@ impl ReliableUnicast {
     /// is probed; a JGroups member acknowledges on its own schedule.
     pub(super) fn request_leave_confirmation(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
-        let probe = conn.probe();
         conn.awaited.get_or_insert(conn.window.received());
         if conn.unconfirmed() > 0 && capabilities::is_rgroups(peer) {
-            self.probe([(peer, probe)].into(), cx);
+            conn.probe(peer, cx);
         }
     }
 
@@ -365,15 +359,6 @@ impl ReliableUnicast {
         let open = self.sends.iter().filter(|(m, c)| c.unconfirmed() > 0 && group.is_member(**m));
         let count = open.clone().map(|(_, c)| c.unconfirmed()).sum();
         (count > 0).then(|| Outstanding { count, by: open.map(|(m, _)| *m).collect() })
-    }
-
-    fn probe(&self, probes: Vec<(Uuid, Extension)>, cx: &mut Cx<'_>) {
-        for (peer, probe) in probes {
-            let mut m = wire::Message::of_extension(peer, probe);
-            // A probe that overtook the messages would make them appear lost.
-            m.flags.remove(Flags::OOB);
-            cx.send_down(Message { priority: crate::Priority::Data, ..m.into() });
-        }
     }
 
     /// Removes the idle connections to non-members before they expire, if there are many. Otherwise
