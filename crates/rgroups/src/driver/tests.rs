@@ -1,5 +1,5 @@
-//! Tests members that only their tokio task runs. No thread stands by to take a member back, so the
-//! speed of the host does not affect the results.
+//! Tests members that only their tokio task runs. No thread stands by to take a member back, so a
+//! stalled runtime does not change who runs it.
 
 use super::task;
 use crate::rpc::CallOptions;

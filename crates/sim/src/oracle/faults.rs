@@ -9,6 +9,7 @@
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
+use crate::network::Host;
 use rgroups_core::{Duration, Time};
 use std::ops::Range;
 
@@ -43,12 +44,31 @@ pub(crate) enum FaultKind {
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     spans: Vec<FaultSpan>,
+    /// Each outage of a network link as (start, end, source host, destination host).
+    pub(super) link_outages: Vec<(Time, Time, Host, Host)>,
+}
+
+fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
+    let changes = h.entries.faults().filter_map(|entry| match &entry.event {
+        EventKind::Partitioned(links) => Some((entry.at, links)),
+        _ => None,
+    });
+    let mut changes = changes.peekable();
+    let mut link_outages = Vec::new();
+    while let Some((from, links)) = changes.next() {
+        let to = changes.peek().map_or(Time(u64::MAX), |(at, _)| *at);
+        // Each change lists all links that are down, and thousands of changes can share an instant.
+        if from < to {
+            link_outages.extend(links.iter().map(|(a, b)| (from, to, *a, *b)));
+        }
+    }
+    link_outages
 }
 
 impl Faults {
     /// Collects the faults of a history. A fault that never ends lasts until `Time(u64::MAX)`.
     pub(crate) fn of(h: &History) -> Self {
-        let mut faults = Self::default();
+        let mut faults = Self { spans: Vec::new(), link_outages: link_outages(h) };
         for f in h.entries.faults() {
             let (kind, begins) = match &f.event {
                 EventKind::Died { .. } => (FaultKind::Crash, true),

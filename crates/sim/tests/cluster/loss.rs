@@ -84,6 +84,7 @@ fn repeated_requests_for_queued_messages_are_not_counted_as_retransmissions() {
         c.send("A", &Outgoing::new(None, 1_000));
     }
     c.run_for(30_000 * MS);
+    assert_eq!(c.contents("B").map(<[_]>::len), Some(700));
     let counted = c.gauge("A", "retransmissions");
     assert!((600..1_000).contains(&counted), "{counted}");
 }

@@ -73,13 +73,19 @@ fn founders(c: &Cluster) -> usize {
 
 /// Splits the group in halves for `duration` after both have noticed, and heals the network.
 fn split(c: &mut Cluster, names: &[String], duration: Duration) {
+    partition_in_halves(c, names);
+    c.run_for(duration);
+    c.heal();
+}
+
+/// Returns the halves once each has formed a group.
+fn partition_in_halves<'a>(c: &mut Cluster, names: &'a [String]) -> (&'a [String], &'a [String]) {
     let (left, right) = names.split_at(names.len() / 2);
     let sides = [left, right].map(|side| side.iter().map(String::as_str).collect::<Vec<_>>());
     c.partition(&[&sides[0], &sides[1]]);
     assert_group(c, left, 30);
     assert_group(c, right, 30);
-    c.run_for(duration);
-    c.heal();
+    (left, right)
 }
 
 #[test]
@@ -137,11 +143,8 @@ fn partition_without_seeds_merges_after_many_later_crashes() {
         assert_group(&mut c, &names, 4);
         c.crash("A");
         assert_group(&mut c, &names[1..], 15);
-        let (left, right) = names[1..].split_at(31);
-        let sides = [left, right].map(|side| side.iter().map(String::as_str).collect::<Vec<_>>());
-        c.partition(&[&sides[0], &sides[1]]);
+        let (left, right) = partition_in_halves(&mut c, &names[1..]);
         for side in [left, right] {
-            assert_group(&mut c, side, 30);
             side[1..].iter().for_each(|name| c.crash(name));
             assert_group(&mut c, &side[..1], 30);
         }

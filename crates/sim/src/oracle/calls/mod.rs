@@ -219,6 +219,7 @@ fn responses_arrive(
     const RECOVERY: Duration = Duration::from_secs(1);
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let blocked = credit_waits(h);
+    let final_round = h.phase(Phase::FinalRound);
     let by_op: BTreeMap<OpId, &Rpc<'_>> = rpcs.iter().map(|c| (c.op, c)).collect();
     let mut found = Vec::new();
     for ((op, m), (i, _)) in &executions.responded {
@@ -235,6 +236,8 @@ fn responses_arrive(
         let exemption = exemption.or(held.then_some(Exemption::Backpressure));
         let exemption = exemption
             .or((!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults));
+        // The final round has no faults, and its RPCs have time to outlast any backpressure.
+        let exemption = exemption.filter(|_| final_round.is_none_or(|start| rpc.began < start));
         let arrived = |r: &MemberResponse| {
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)

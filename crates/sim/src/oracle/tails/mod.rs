@@ -94,8 +94,6 @@ struct TailChecker<'a> {
     sent: BTreeMap<MessageId, usize>,
     transfers: Transfers,
     faults: Faults,
-    /// Each outage as (start, end, source host, destination host).
-    link_outages: Vec<(Time, Time, Host, Host)>,
     /// Whether the stack has total order, in which the coordinator's tail contains messages of all
     /// members.
     ordered: bool,
@@ -107,15 +105,7 @@ impl<'a> TailChecker<'a> {
             h.all_incarnations().filter(|process| capabilities::is_rgroups(h.id(*process)));
         let transitions = members.flat_map(|process| transitions(h, process)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
-        Self {
-            h,
-            transitions,
-            sent,
-            transfers,
-            faults: Faults::of(h),
-            link_outages: link_outages(h),
-            ordered,
-        }
+        Self { h, transitions, sent, transfers, faults: Faults::of(h), ordered }
     }
 
     /// Returns all transitions into the same view as `p`, including `p`.
@@ -461,7 +451,7 @@ impl<'a> TailChecker<'a> {
         };
         self.transitions.iter().any(still_merging)
             || (incarnations.iter().copied().chain(self.joined_by_skipped_merge(p)))
-                .any(|q| was_in_competing_view(self.h, q, p, incomplete))
+                .any(|q| was_in_competing_view(self.h, &self.faults, q, p, incomplete))
     }
 
     /// Returns the members that are both in the view that `p` installs and in a merged view that
@@ -508,7 +498,8 @@ impl<'a> TailChecker<'a> {
                 h.views_of(*q).into_iter().take_while(|(i, _)| h.entries[*i].at <= incomplete.at);
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
             start.is_some_and(|(_, (i, _))| {
-                self.link_outages
+                self.faults
+                    .link_outages
                     .iter()
                     .any(|c| c.0 <= h.entries[i].at && c.1 + RECOVERY >= h.entries[i].at)
             })
@@ -516,7 +507,7 @@ impl<'a> TailChecker<'a> {
         let may_fail = incomplete.at >= incomplete.since + MIN_REPORT_WAIT
             || incarnations.iter().any(started_late);
         let lost_in_partition = |s: &Uuid| {
-            was_lost_in_partition(h, &self.link_outages, *s, incarnations, incomplete.at)
+            was_lost_in_partition(h, &self.faults.link_outages, *s, incarnations, incomplete.at)
         };
         let all_had_excluded =
             || !incomplete.of.is_empty() && incomplete.of.iter().all(had_excluded);
@@ -598,7 +589,7 @@ pub(super) fn was_unreachable(
         members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
-    stopped || members.iter().any(departed) || link_outages(h).into_iter().any(is_between)
+    stopped || members.iter().any(departed) || faults.link_outages.iter().copied().any(is_between)
 }
 
 /// Returns the earliest time at which any member began to wait for `view`, or at which
@@ -636,6 +627,7 @@ pub(crate) fn any_flush_incomplete(h: &History) -> bool {
 /// - during a partition, `q` installed or waited for a view of another coordinator.
 fn was_in_competing_view(
     h: &History,
+    faults: &Faults,
     q: Incarnation,
     p: &Transition,
     incomplete: &FlushIncompleteEvent,
@@ -650,7 +642,7 @@ fn was_in_competing_view(
     };
     // The partition must overlap the wait, or the arrival of the other coordinator's view.
     let is_partitioned = |competing_view_time: Time| {
-        link_outages(h).into_iter().any(|(from, to, a, b)| {
+        faults.link_outages.iter().copied().any(|(from, to, a, b)| {
             from <= incomplete.at
                 && to >= incomplete.since.min(competing_view_time)
                 && member(a)
@@ -757,24 +749,6 @@ fn was_lost_in_partition(
         }
     }
     unreached_sends.intersection(&multicasts).next().is_some()
-}
-
-/// Returns every outage of a network link as (start, end, source host, destination host).
-fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
-    let changes = h.entries.faults().filter_map(|entry| match &entry.event {
-        EventKind::Partitioned(links) => Some((entry.at, links)),
-        _ => None,
-    });
-    let mut changes = changes.peekable();
-    let mut link_outages = Vec::new();
-    while let Some((from, links)) = changes.next() {
-        let to = changes.peek().map_or(Time(u64::MAX), |(at, _)| *at);
-        // Each change lists all links that are down, and thousands of changes can share an instant.
-        if from < to {
-            link_outages.extend(links.iter().map(|(a, b)| (from, to, *a, *b)));
-        }
-    }
-    link_outages
 }
 
 fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transition> {
