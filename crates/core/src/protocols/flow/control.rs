@@ -271,6 +271,11 @@ impl Protocol for FlowControl {
             for queued in queue.all() {
                 messages += 1;
                 bytes += queued.length;
+                let is_ordered = queued.msg.headers.get(ProtId::SEQUENCER).is_some();
+                if is_ordered && queued.msg.is_multicast() {
+                    let is_view_bound = queued.msg.hints.contains(Hints::IN_THIS_VIEW);
+                    check.require(is_view_bound, "an ordered message waits only within its view");
+                }
             }
         }
         check.total(self.waiting_messages, messages, "waiting messages");

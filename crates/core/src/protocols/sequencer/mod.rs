@@ -331,6 +331,10 @@ struct CreditBudget {
     dest: Option<Uuid>,
     /// The remaining credit in bytes, or `None` before flow control is first queried.
     left: Option<u64>,
+    /// An upper bound on the budget, in bytes.
+    limit: u64,
+    /// The bytes that are added to the cost of each message.
+    margin: u64,
 }
 
 /// The minimum cost of a message between rgroups members, in bytes.
@@ -338,18 +342,29 @@ const MIN_COST: u64 = 128;
 
 impl CreditBudget {
     fn of(dest: Option<Uuid>) -> Self {
-        Self { dest, left: None }
+        Self { dest, left: None, limit: u64::MAX, margin: 0 }
+    }
+
+    /// Returns the budget for ordered multicasts, which must never be too high: a message that waited
+    /// in flow control unnoticed could be sent in a later term.
+    fn for_ordering(cx: &Cx<'_>) -> Self {
+        // A full send window pauses flow control.
+        let limit = cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
+        // With fragmentation below this layer, a short last fragment has the minimum cost.
+        let margin = cx.ask_below(|reply| Query::FragmentSize(reply)).map_or(0, |_| MIN_COST);
+        Self { limit, margin, ..Self::of(None) }
     }
 
     /// Charges a message of `bytes`, and returns whether flow control will admit it immediately.
     /// Messages go down only after this layer returns, so their cost is tracked here.
     fn admits(&mut self, bytes: usize, cx: &Cx<'_>) -> bool {
         let left = self.left.get_or_insert_with(|| match capacity_below(self.dest, bytes, cx) {
-            Some(capacity) if capacity.immediate => capacity.credit,
+            Some(capacity) if capacity.immediate => capacity.credit.min(self.limit),
             Some(_) => 0,
             None => u64::MAX,
         });
-        let Some(rest) = left.checked_sub((bytes as u64).max(MIN_COST)) else { return false };
+        let cost = (bytes as u64).max(MIN_COST) + self.margin;
+        let Some(rest) = left.checked_sub(cost) else { return false };
         *left = rest;
         true
     }

@@ -311,7 +311,7 @@ impl Sequencer {
 
     /// Multicasts the queued messages in order.
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
-        let mut budget = CreditBudget::of(None);
+        let mut budget = CreditBudget::for_ordering(cx);
         let mut credit_to_return: Vec<Consumed> = Vec::new();
         loop {
             if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut credit_to_return, cx)

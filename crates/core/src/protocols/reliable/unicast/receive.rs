@@ -234,16 +234,11 @@ impl ReliableUnicast {
             }
         }
         match acceptance {
-            Acceptance::Deliver => {
-                self.counters.received += 1;
-                true
-            }
-            Acceptance::Held => false,
-            Acceptance::Refused(reason) => {
-                cx.drop_from_peer(reason, Some(peer));
-                false
-            }
+            Acceptance::Deliver => self.counters.received += 1,
+            Acceptance::Held => {}
+            Acceptance::Refused(reason) => cx.drop_from_peer(reason, Some(peer)),
         }
+        matches!(acceptance, Acceptance::Deliver)
     }
 
     /// Opens a connection with its first message `m`, then accepts the messages buffered for it.

@@ -2,10 +2,13 @@
 //! down. Member 0 starts as the sequencer.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::Cluster;
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use crate::protocols::sequencer::{Sequencer, SequencerConfig};
+use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::types::attributes::ByteSize;
 use crate::wire::{Body, Message};
-use crate::{Pool, SendRefusal, Uuid, View};
+use crate::{Event, MembershipEvent, Pool, Protocol, SendRefusal, Uuid, View};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -208,4 +211,31 @@ fn blocked_forward_does_not_overtake_the_restart() {
     c.run(20 * SECOND);
     assert_eq!(c.delivered[2].len(), 150);
     assert!(c.delivered[0] == c.delivered[2] && c.delivered[1] == c.delivered[2]);
+}
+
+#[test]
+fn term_that_ends_with_a_full_send_window_leaves_nothing_in_flow_control() {
+    // Without STABLE, the window never empties.
+    let nakack = Nakack2Config { own_limit: ByteSize(CREDIT + 10_000), ..Nakack2Config::default() };
+    let below =
+        || Vec::from([Box::new(ReliableMulticast::new(nakack.clone())) as Box<dyn Protocol>]);
+    let middle =
+        || Vec::from([Box::new(Sequencer::new(SequencerConfig::default())) as Box<dyn Protocol>]);
+    let mfc = MfcConfig { max_credits: ByteSize(CREDIT), ..MfcConfig::default() };
+    let ids = (1..=3).map(rgroups_uuid).collect();
+    let mut c = Cluster::with_layers(&below, &middle, ids, &mfc, &UfcConfig::default(), 1_000);
+    for member in &mut c.members {
+        member.event_down(Event::Membership(MembershipEvent::BecomeServer));
+    }
+    c.consuming[2] = false;
+    for fill in 0..40 {
+        c.multicast_filled(1, 5_000, fill);
+    }
+    c.run(SECOND);
+    // The grant covers more fragments than the window does.
+    c.resume(2);
+    c.run(SECOND);
+    assert_ne!(c.gauge(0, "MFC", "waiting_messages"), 0);
+    c.install(&[1, 0, 2]);
+    assert_eq!(c.gauge(0, "MFC", "waiting_messages"), 0);
 }
