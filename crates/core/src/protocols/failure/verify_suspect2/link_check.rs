@@ -34,7 +34,7 @@ const TIMEOUTS_TO_LOCATE: u32 = 2;
 /// interval of JGroups' stack files.
 const CHECK_EXPIRY: Duration = Duration::from_secs(15);
 
-/// The interval at which a link is checked after its connection broke.
+/// The interval at which the peer of a check is probed.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The payload of a padded probe. It fills a packet even with jumbo frames.
 static PADDING: [u8; 9_216] = [0; 9_216];
@@ -100,6 +100,7 @@ impl VerifySuspect2 {
         let now = cx.running_time();
         self.link_checks.retain(|_, check| now.since(check.probed_at) < CHECK_EXPIRY);
         cx.arm(EXPIRE_LINK_CHECKS, cx.now + CHECK_EXPIRY);
+        cx.arm_if_idle(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
         match self.link_checks.get_mut(&peer) {
             Some(check) => {
                 check.probed_at = now;
@@ -134,10 +135,14 @@ impl VerifySuspect2 {
         if let Some(check) = self.link_checks.get_mut(&peer) {
             check.connection = Connection::Broken;
         }
-        cx.arm_if_idle(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
     }
 
     pub(super) fn repeat_link_checks(&mut self, cx: &mut Cx<'_>) {
+        // A link can recover while nothing continues its check, and only a response ends the check.
+        for (peer, _) in self.link_checks.iter().filter(|(_, check)| !check.needs_padded_probe()) {
+            probe(self.config.id, *peer, cx);
+            cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
+        }
         let broken = self.link_checks.iter().filter(|(_, check)| check.needs_padded_probe());
         for peer in broken.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             self.leave_if_all_paths_stall(peer, cx);
@@ -147,7 +152,6 @@ impl VerifySuspect2 {
                 self.request_removal(peer, peer, peer, cx);
             }
             self.check_link(peer, cx);
-            cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
         }
     }
 

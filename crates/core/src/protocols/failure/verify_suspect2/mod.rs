@@ -88,7 +88,7 @@ impl From<VerifySuspectConfig> for Verification {
 const CHECK: TimerKey = TimerKey(0);
 /// Fires when the latest link check expires.
 const EXPIRE_LINK_CHECKS: TimerKey = TimerKey(1);
-/// Repeats the checks of links whose connection broke.
+/// Repeats the probes of the link checks.
 const REPEAT_LINK_CHECKS: TimerKey = TimerKey(2);
 const PROBE_REPORTED: TimerKey = TimerKey(3);
 const PROBE_QUARANTINED: TimerKey = TimerKey(4);
@@ -485,8 +485,7 @@ impl Protocol for VerifySuspect2 {
         check.timer(!self.reported.is_empty(), PROBE_REPORTED, "the reported suspects");
         check.only_members(self.link_checks.keys(), "the checked links");
         check.timer(!self.quarantined.is_empty(), PROBE_QUARANTINED, "the quarantines");
-        let is_repeated = self.link_checks.values().any(LinkCheck::needs_padded_probe);
-        check.timer(is_repeated, REPEAT_LINK_CHECKS, "the checks of broken connections");
+        check.timer(!self.link_checks.is_empty(), REPEAT_LINK_CHECKS, "the link checks");
         check.require(
             !self.suspects.contains_key(&check.group().local),
             "a member does not suspect itself",

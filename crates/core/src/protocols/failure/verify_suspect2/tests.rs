@@ -257,3 +257,17 @@ fn indirect_response_from_non_member_is_ignored() {
     pass_time(&mut g, Duration::from_secs(20), |from, _, _| from == member_uuid(2));
     assert_eq!(verified_at(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
+
+#[test]
+fn link_check_ends_when_the_link_recovers() {
+    let mut g = group(4);
+    // The two faults are short, but further apart than the time after which a link counts as failed.
+    for _ in 0..2 {
+        for _ in 0..2 {
+            g[0].event_up(Event::Failure(FailureEvent::CheckLinks([member_uuid(2)].into())));
+            pass_time(&mut g, Duration::from_millis(500), drop_link(2, 1));
+        }
+        pass_time(&mut g, Duration::from_secs(10), |_, _, _| false);
+    }
+    assert!(!g[0].app_events().iter().any(|event| matches!(event, crate::AppEvent::Network(_))));
+}
