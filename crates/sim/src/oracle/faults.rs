@@ -11,6 +11,7 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::network::Host;
 use rgroups_core::{Duration, Time};
+use std::cell::OnceCell;
 use std::ops::Range;
 
 /// The period in which a fault was active. An instantaneous fault has `from == to`.
@@ -44,11 +45,13 @@ pub(crate) enum FaultKind {
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     spans: Vec<FaultSpan>,
-    /// Each outage of a network link as (start, end, source host, destination host).
-    pub(super) link_outages: Vec<(Time, Time, Host, Host)>,
+    link_outages: OnceCell<Vec<LinkOutage>>,
 }
 
-fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
+/// An outage of a network link as (start, end, source host, destination host).
+pub(super) type LinkOutage = (Time, Time, Host, Host);
+
+fn link_outages(h: &History) -> Vec<LinkOutage> {
     let changes = h.entries.faults().filter_map(|entry| match &entry.event {
         EventKind::Partitioned(links) => Some((entry.at, links)),
         _ => None,
@@ -68,7 +71,7 @@ fn link_outages(h: &History) -> Vec<(Time, Time, Host, Host)> {
 impl Faults {
     /// Collects the faults of a history. A fault that never ends lasts until `Time(u64::MAX)`.
     pub(crate) fn of(h: &History) -> Self {
-        let mut faults = Self { spans: Vec::new(), link_outages: link_outages(h) };
+        let mut faults = Self::default();
         for f in h.entries.faults() {
             let (kind, begins) = match &f.event {
                 EventKind::Died { .. } => (FaultKind::Crash, true),
@@ -117,6 +120,11 @@ impl Faults {
         if let Some(span) = self.spans.iter_mut().find(open) {
             span.to = at;
         }
+    }
+
+    /// Returns the link outages of `h`. Few oracles need them, so they are collected on first use.
+    pub(super) fn link_outages(&self, h: &History) -> &[LinkOutage] {
+        self.link_outages.get_or_init(|| link_outages(h))
     }
 
     /// Returns all faults, ordered by start time.

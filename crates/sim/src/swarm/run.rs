@@ -309,7 +309,8 @@ impl Run {
         let c = &self.cluster;
         let live = c.names().filter_map(|n| c.incarnation(n)).map(|i| c.history().id(i));
         let live: BTreeSet<Uuid> = live.collect();
-        if listed != live {
+        // Only a running member can remove the entries of crashed ones (docs/guide/discovery.md).
+        if listed != live && !live.is_empty() {
             let what = format!("the discovery store lists {listed:?} instead of {live:?}");
             self.violations.push(Violation::new(Invariant::DiscoveryEntries, what));
         }

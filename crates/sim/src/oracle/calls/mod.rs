@@ -221,6 +221,11 @@ fn responses_arrive(
     let blocked = credit_waits(h);
     let final_round = h.phase(Phase::FinalRound);
     let by_op: BTreeMap<OpId, &Rpc<'_>> = rpcs.iter().map(|c| (c.op, c)).collect();
+    let mut last_response: BTreeMap<OpId, Time> = BTreeMap::new();
+    for ((op, _), (i, _)) in &executions.responded {
+        let last = last_response.entry(*op).or_default();
+        *last = h.entries[*i].at.max(*last);
+    }
     let mut found = Vec::new();
     for ((op, m), (i, _)) in &executions.responded {
         let Some(rpc) = by_op.get(op) else { continue };
@@ -236,8 +241,9 @@ fn responses_arrive(
         let exemption = exemption.or(held.then_some(Exemption::Backpressure));
         let exemption = exemption
             .or((!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults));
-        // The final round has no faults, and its RPCs have time to outlast any backpressure.
-        let exemption = exemption.filter(|_| final_round.is_none_or(|start| rpc.began < start));
+        // The final round has no faults and little load.
+        let is_final = final_round.is_some_and(|start| rpc.began >= start);
+        let exemption = exemption.filter(|_| !is_final);
         let arrived = |r: &MemberResponse| {
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
@@ -247,8 +253,13 @@ fn responses_arrive(
         if !received && (ended_early || !run_lasted_until(h, deadline)) {
             continue;
         }
-        if tally::violates(Invariant::RpcResponseTime, received, exemption) {
-            let text = format!("the response that {} sent at {at} did not arrive", h.name_of(*m));
+        // The history has no arrival times, but an RPC ends when its last response arrives.
+        let is_late = is_final
+            && outcome.responses.iter().all(arrived)
+            && h.entries[to].at > last_response[op] + bounds.delivery(false);
+        if tally::violates(Invariant::RpcResponseTime, received && !is_late, exemption) {
+            let name = h.name_of(*m);
+            let text = format!("the response that {name} sent at {at} did not arrive in time");
             found.push(violation(h, rpc, Invariant::RpcExecution, &text));
         }
     }

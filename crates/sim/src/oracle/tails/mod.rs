@@ -499,7 +499,7 @@ impl<'a> TailChecker<'a> {
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
             start.is_some_and(|(_, (i, _))| {
                 self.faults
-                    .link_outages
+                    .link_outages(h)
                     .iter()
                     .any(|c| c.0 <= h.entries[i].at && c.1 + RECOVERY >= h.entries[i].at)
             })
@@ -507,7 +507,7 @@ impl<'a> TailChecker<'a> {
         let may_fail = incomplete.at >= incomplete.since + MIN_REPORT_WAIT
             || incarnations.iter().any(started_late);
         let lost_in_partition = |s: &Uuid| {
-            was_lost_in_partition(h, &self.faults.link_outages, *s, incarnations, incomplete.at)
+            was_lost_in_partition(h, self.faults.link_outages(h), *s, incarnations, incomplete.at)
         };
         let all_had_excluded =
             || !incomplete.of.is_empty() && incomplete.of.iter().all(had_excluded);
@@ -589,7 +589,9 @@ pub(super) fn was_unreachable(
         members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
-    stopped || members.iter().any(departed) || faults.link_outages.iter().copied().any(is_between)
+    stopped
+        || members.iter().any(departed)
+        || faults.link_outages(h).iter().copied().any(is_between)
 }
 
 /// Returns the earliest time at which any member began to wait for `view`, or at which
@@ -642,7 +644,7 @@ fn was_in_competing_view(
     };
     // The partition must overlap the wait, or the arrival of the other coordinator's view.
     let is_partitioned = |competing_view_time: Time| {
-        faults.link_outages.iter().copied().any(|(from, to, a, b)| {
+        faults.link_outages(h).iter().copied().any(|(from, to, a, b)| {
             from <= incomplete.at
                 && to >= incomplete.since.min(competing_view_time)
                 && member(a)
@@ -706,7 +708,7 @@ fn skipped_previous_view(
 /// other survivor has the multicast either: only `s` or other departed members had it.
 fn was_lost_in_partition(
     h: &History,
-    link_outages: &[(Time, Time, Host, Host)],
+    link_outages: &[super::faults::LinkOutage],
     s: Uuid,
     survivors: &[Incarnation],
     until: Time,
