@@ -115,6 +115,11 @@ impl PartlySentMessages {
         first_fragments
     }
 
+    /// Returns whether an ordered message has fragments that must still be repeated.
+    pub(super) fn has_missed_ordered(&self) -> bool {
+        self.messages.values().any(|sent| sent.ordered && !sent.missed.is_empty())
+    }
+
     /// Returns whether new multicasts must wait for a paced repetition.
     pub(super) fn has_due(&self, window: u64) -> bool {
         !self.is_empty() && self.messages.values().any(|sent| sent.is_due(window))

@@ -142,8 +142,7 @@ impl OrderingQueue {
 
     /// Queues the forwards that arrived before the view.
     pub(super) fn order_held(&mut self) {
-        let held = core::mem::take(&mut self.held);
-        self.queue.extend(held.into_iter().map(QueueEntry::Forwarded));
+        self.queue.extend(self.held.drain(..).map(QueueEntry::Forwarded));
     }
 
     /// Stops ordering, and holds the queued forwards.

@@ -139,6 +139,8 @@ impl ReliableMulticast {
     pub(super) fn send_window_capacity(&self, group: &Group) -> Option<u64> {
         match self.settings.purging {
             Purging::ByStability { own_limit: 0 } => Some(u64::MAX),
+            // Any fragment can start the repetition, which fills the window.
+            Purging::ByStability { .. } if self.partly_sent.has_missed_ordered() => Some(0),
             Purging::ByStability { own_limit } => {
                 Some(own_limit.saturating_sub(self.send_window_cost(group)))
             }
@@ -185,10 +187,7 @@ impl ReliableMulticast {
     /// stability empties the window, so senders must wait if STABLE messages are lost. The window
     /// also counts as full during a paced repetition of fragments.
     pub(super) fn report_send_window_state(&mut self, cx: &mut Cx<'_>) {
-        let limit = match self.settings.purging {
-            Purging::ByStability { own_limit } if own_limit > 0 => own_limit,
-            Purging::ByStability { .. } | Purging::ByAcknowledgement(_) => return,
-        };
+        let Purging::ByStability { own_limit: limit @ 1.. } = self.settings.purging else { return };
         let threshold = if self.send_state.full { limit - limit / 4 } else { limit };
         let mut cost = self.send_window_cost(cx.group());
         let is_repeating = self.partly_sent.has_due(limit);
