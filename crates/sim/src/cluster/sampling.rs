@@ -92,14 +92,19 @@ impl Cluster {
             return Vec::new();
         };
         // Trace events are read after the turn, so the current view may have been installed after
-        // the purge, in the same turn. A member that this view merges back in was not a member at
+        // the purge, in the same turn. A member that this view adds or reunites was not a member at
         // the time of the purge, and therefore does not count as lagging.
         let precedes_view = || {
             !self.history.entries_of(incarnation).any(|(_, f)| {
                 matches!(f.event, EventKind::Trace(Trace::ViewReachedLayer { view: id, .. }) if id == view.id)
             })
         };
-        let returns_later = |m: Uuid| !view.from_same_view(local, m) && precedes_view();
+        let was_member = |m: Uuid| {
+            let mut entries = self.history.entries_of(incarnation);
+            entries.any(|(_, f)| matches!(&f.event, EventKind::View(v) if v.contains(m)))
+        };
+        let enters_later =
+            |m: Uuid| !(view.from_same_view(local, m) && was_member(m)) && precedes_view();
         let others = running.filter(|p| p.incarnation != incarnation);
         others
             .filter_map(|p| {
@@ -113,7 +118,7 @@ impl Cluster {
                     Some(d) => d.get(of)?.delivered,
                     _ => return None,
                 };
-                (in_same_group && delivered_seqno < upto && !returns_later(stack.local()))
+                (in_same_group && delivered_seqno < upto && !enters_later(stack.local()))
                     .then(|| (stack.local(), delivered_seqno))
             })
             .collect()
