@@ -284,11 +284,8 @@ impl Sequencer {
             if rewinds {
                 self.own_messages.rewind();
             }
-            self.own_messages.restart(
-                kept,
-                ForwardingMode::for_sequencer(next),
-                pending_restart_view,
-            );
+            let mode = ForwardingMode::for_sequencer(next);
+            self.own_messages.restart(kept, mode, pending_restart_view);
             cx.disarm(REPEAT);
             if next == local {
                 self.ordering.take_over(self.own_messages.waiting());
