@@ -84,7 +84,9 @@ fn window_overflow(
         // The byte limit already includes an allowance for state transfer. Further bytes of control
         // messages are exempt only if acknowledgements may have been delayed, which lets them
         // accumulate in the window.
-        let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
+        let may_lag = acknowledgements_may_lag(h, c, sampled)
+            || spans_view_change(h, sampled, incarnation, g);
+        let bytes = if may_lag { bytes } else { 0 };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);
@@ -109,6 +111,27 @@ fn no_fc_fragments(h: &History, c: &Conditions, incarnation: Incarnation, g: &Wi
         Some(to) => g.kind == WindowKind::UnicastSend && to.contains(&g.peer),
     });
     in_this_window.map(|m| (m.size as u64).div_ceil(c.frag_size).max(1)).sum()
+}
+
+/// Returns whether a view was installed since the oldest message of a multicast send window. A view
+/// change suspends acknowledgements, and repeats the first fragments of partly sent messages.
+fn spans_view_change(
+    h: &History,
+    sampled: usize,
+    incarnation: Incarnation,
+    g: &WindowGauge,
+) -> bool {
+    if g.kind != WindowKind::Multicast {
+        return false;
+    }
+    for entry in h.entries[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
+        match entry.event {
+            EventKind::View(_) => return true,
+            EventKind::Trace(Trace::Multicast { seqno }) if seqno <= g.low + 1 => break,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Returns the count and the total bytes of the control messages in a send window that was sampled
