@@ -8,8 +8,9 @@ use crate::test_group::TestGroup;
 use std::time::{Duration, Instant};
 
 /// Speeds up merging only. Failure detection keeps the stock 40 s, so it does not cause the
-/// exclusion.
-const FAST_MERGE_SETTINGS: [&str; 2] = ["MERGE3.min_interval=1000", "MERGE3.max_interval=3000"];
+/// exclusion. JGroups has already derived `check_interval` when these settings are applied.
+const FAST_MERGE_SETTINGS: [&str; 3] =
+    ["MERGE3.min_interval=1000", "MERGE3.max_interval=3000", "MERGE3.check_interval=4800"];
 const EXCLUDE_POLICY_SETTINGS: [&str; 2] =
     ["MFC.slow_member=exclude", "MFC.slow_member_timeout=2s"];
 
