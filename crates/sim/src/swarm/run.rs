@@ -445,6 +445,7 @@ impl Run {
     /// unicasts to every member. Also issues the final operations of each enabled feature, waits
     /// for the results and samples the nodes for the oracles.
     fn final_round(&mut self, c: &Configuration) {
+        const MULTICASTS: usize = 10;
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
         if c.run_spec.calls {
@@ -457,7 +458,7 @@ impl Run {
         }
         let first = self.cluster.history().messages.len();
         let size = final_round_message_size(c);
-        for round in 0..10 {
+        for round in 0..MULTICASTS {
             for from in &names {
                 let _ = self.cluster.send(from, &Outgoing::new(None, size));
                 for to in names.iter().filter(|_| round < 2) {
@@ -499,7 +500,10 @@ impl Run {
         });
         // Every member may still have a queue of accepted messages, and all share the network.
         let further_queues = names.len().saturating_sub(10) as u64;
-        self.cluster.run_for(Duration::from_secs(2 + 2 * further_queues));
+        // All of the round's multicasts may be in these queues, and must pass each receiver's link.
+        let bytes = (names.len() * MULTICASTS * size) as u64;
+        let transmission = c.link.bandwidth.map_or(0, |rate| bytes.div_ceil(rate));
+        self.cluster.run_for(Duration::from_secs(transmission.max(2 + 2 * further_queues)));
         if c.run_spec.calls {
             // These RPCs meet no backpressure, so their response times are checked too.
             self.call_all(&names, RpcBehaviour::Respond);
