@@ -99,10 +99,8 @@ impl Cluster {
                 matches!(f.event, EventKind::Trace(Trace::ViewReachedLayer { view: id, .. }) if id == view.id)
             })
         };
-        let was_member = |m: Uuid| {
-            let mut entries = self.history.entries_of(incarnation);
-            entries.any(|(_, f)| matches!(&f.event, EventKind::View(v) if v.contains(m)))
-        };
+        let was_member =
+            |m: Uuid| self.history.views_of(incarnation).iter().any(|(_, v)| v.contains(m));
         let enters_later =
             |m: Uuid| !(view.from_same_view(local, m) && was_member(m)) && precedes_view();
         let others = running.filter(|p| p.incarnation != incarnation);

@@ -80,12 +80,12 @@ fn window_overflow(
         (!sends || has_slots_for(messages)) && (!bounded || held <= bytes)
     };
     let fits_without_control = || {
-        let (messages, bytes) = control_traffic(h, sampled, incarnation, g);
+        let ControlTraffic { messages, bytes, spans_view_change } =
+            control_traffic(h, sampled, incarnation, g);
         // The byte limit already includes an allowance for state transfer. Further bytes of control
         // messages are exempt only if acknowledgements may have been delayed, which lets them
         // accumulate in the window.
-        let may_lag = acknowledgements_may_lag(h, c, sampled)
-            || spans_view_change(h, sampled, incarnation, g);
+        let may_lag = acknowledgements_may_lag(h, c, sampled) || spans_view_change;
         let bytes = if may_lag { bytes } else { 0 };
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
@@ -113,52 +113,45 @@ fn no_fc_fragments(h: &History, c: &Conditions, incarnation: Incarnation, g: &Wi
     in_this_window.map(|m| (m.size as u64).div_ceil(c.frag_size).max(1)).sum()
 }
 
-/// Returns whether a view was installed since the oldest message of a multicast send window. A view
-/// change suspends acknowledgements, and repeats the first fragments of partly sent messages.
-fn spans_view_change(
-    h: &History,
-    sampled: usize,
-    incarnation: Incarnation,
-    g: &WindowGauge,
-) -> bool {
-    if g.kind != WindowKind::Multicast {
-        return false;
-    }
-    for entry in h.entries[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
-        match entry.event {
-            EventKind::View(_) => return true,
-            EventKind::Trace(Trace::Multicast { seqno }) if seqno <= g.low + 1 => break,
-            _ => {}
-        }
-    }
-    false
+/// The control messages in a send window.
+#[derive(Default)]
+struct ControlTraffic {
+    messages: u64,
+    bytes: u64,
+    /// Whether a view was installed since the oldest message of a multicast window. A view change
+    /// suspends acknowledgements, and repeats the first fragments of partly sent messages.
+    spans_view_change: bool,
 }
 
-/// Returns the count and the total bytes of the control messages in a send window that was sampled
-/// at history index `sampled`.
+/// Returns the control messages in a send window that was sampled at history index `sampled`.
 fn control_traffic(
     h: &History,
     sampled: usize,
     incarnation: Incarnation,
     g: &WindowGauge,
-) -> (u64, u64) {
+) -> ControlTraffic {
     let dest = (g.kind == WindowKind::UnicastSend).then_some(g.peer);
-    let mut sum = (0, 0);
+    let mut traffic = ControlTraffic::default();
     for f in h.entries[..sampled].iter().rev().filter(|f| f.incarnation == Some(incarnation)) {
-        let numbered = match f.event {
+        let (to, seqno) = match f.event {
             EventKind::Trace(Trace::Control { to, bytes }) if to == dest => {
-                sum = (sum.0 + 1, sum.1 + bytes);
+                traffic.messages += 1;
+                traffic.bytes += bytes;
+                continue;
+            }
+            EventKind::View(_) if dest.is_none() => {
+                traffic.spans_view_change = true;
                 continue;
             }
             EventKind::Trace(Trace::Multicast { seqno }) => (None, seqno),
             EventKind::Trace(Trace::Unicast { to, seqno }) => (Some(to), seqno),
             _ => continue,
         };
-        if numbered == (dest, g.low + 1) {
+        if to == dest && seqno <= g.low + 1 {
             break;
         }
     }
-    sum
+    traffic
 }
 
 /// Returns whether packet loss, a fault or a slow reader may have delayed acknowledgements before

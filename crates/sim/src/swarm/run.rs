@@ -229,6 +229,17 @@ fn bounds(c: &Configuration) -> TimeBounds {
     }
 }
 
+/// Returns whether a multicast waits at its author for the sequencer.
+fn has_unforwarded_messages(cluster: &Cluster) -> bool {
+    let mut found = false;
+    for node in cluster.names().filter_map(|name| cluster.node(name)) {
+        node.inspect(&mut |layer, gauge, value| {
+            found |= layer == "SEQUENCER" && gauge == "waiting_messages" && value > 0;
+        });
+    }
+    found
+}
+
 fn stats(cluster: &Cluster) -> Stats {
     let entries = &cluster.history().entries;
     let count =
@@ -446,6 +457,10 @@ impl Run {
     /// for the results and samples the nodes for the oracles.
     fn final_round(&mut self, c: &Configuration) {
         const MULTICASTS: usize = 10;
+        if c.link.bandwidth.is_some() {
+            // The round would take the sequencer's bandwidth from sends whose time is still measured.
+            self.cluster.run_until(Duration::from_secs(60), |c| !has_unforwarded_messages(c));
+        }
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
         if c.run_spec.calls {

@@ -8,6 +8,7 @@ mod coincidences;
 mod congestion;
 mod discovery;
 mod failure_detection;
+mod feedback;
 mod host_faults;
 mod idle;
 mod joining;

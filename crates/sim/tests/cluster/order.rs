@@ -5,6 +5,8 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::{Duration, Trace};
 use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::network::Link;
+use rgroups_sim::swarm::node_name;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -184,4 +186,24 @@ fn sequencer_above_fragmentation_orders_large_messages_across_view_changes() {
         assert_eq!((order.len(), sent.len()), (2 * BURST, 2 * BURST), "{change} at step {step}");
         assert!(sent.iter().all(|id| order.contains(&Some(*id))), "{change} at step {step}");
     }
+}
+
+#[test]
+fn feedback_to_a_busy_sequencer_is_rarer_than_its_messages() {
+    const MEMBERS: usize = 16;
+    const EACH: usize = 150;
+    let link = Link { delay: Duration::from_millis(1), ..Link::ethernet(7, 256_000) };
+    let plan = plan(true).with("MFC", "max_credits", "100K").with("UFC", "max_credits", "100K");
+    let mut c = Cluster::new(Settings { link, history: false, ..Settings::new(1, plan) });
+    let names: Vec<String> = (0..MEMBERS).map(node_name).collect();
+    c.form(&names);
+    c.start_counting_messages();
+    for name in names.iter().cycle().take(MEMBERS * EACH) {
+        c.send(name, &Outgoing::new(None, 800));
+    }
+    c.run_for(20 * SECOND);
+    assert_eq!(c.contents("B").unwrap().len(), MEMBERS * EACH);
+    let receptions = (MEMBERS * EACH * (MEMBERS - 1)) as u64;
+    let reports = c.network().message_counter().unwrap().count("SEQUENCER UniformProgress");
+    assert!((1..receptions / 3).contains(&reports), "{reports} reports for {receptions} messages");
 }

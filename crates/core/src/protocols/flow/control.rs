@@ -9,7 +9,7 @@
 use super::credits::Account;
 use super::grants::are_multicasts_held;
 use super::send_queue::{Class, QueuedMessage, SendQueue};
-use super::slow_receivers::{REMIND, SlowReceivers};
+use super::slow_receivers::{REMIND, REMIND_DELAY, SlowReceivers};
 use super::{FlowSettings, FragmentRefusal, SlowMember, fragment_of};
 use crate::protocols::stable::stability_blockers;
 use crate::stack::query::{CreditAccount, Outstanding, SendCapacity};
@@ -191,7 +191,7 @@ impl Protocol for FlowControl {
         match key {
             RESYNC => return self.resynchronise(cx),
             RECHECK_REQUEST_CAP => return self.send_all_queued(cx),
-            REMIND => return self.remind_again(cx),
+            REMIND => return self.remind(cx),
             _ => {}
         }
         for dest in self.blocked_destinations() {
@@ -517,7 +517,6 @@ impl FlowControl {
             return false;
         }
         let mut granted_to_self = false;
-        let mut overdue = Vec::new();
         for m in self.blockers(dest, local) {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
@@ -534,15 +533,11 @@ impl FlowControl {
                 continue;
             };
             granted_to_self |= self.request_credit(m, bytes, cx);
-            if m != local {
-                overdue.push(m);
+            // A member that has missed the last multicasts without noticing would wrongly conclude
+            // from the request that its grant was lost. A reminder makes it request them.
+            if dest.is_none() && m != local {
+                cx.arm_by(REMIND, cx.now + REMIND_DELAY);
             }
-        }
-        // A member that has missed the last multicasts without noticing would wrongly conclude from
-        // the request that its grant was lost. Remind it of those multicasts, so that it requests
-        // their retransmission.
-        if dest.is_none() && !overdue.is_empty() {
-            self.remind(overdue, cx);
         }
         granted_to_self
     }

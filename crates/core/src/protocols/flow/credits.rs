@@ -12,7 +12,7 @@ use core::time::Duration;
 
 /// Minimum cost of a message between two rgroups members, in bytes, so that a flood of empty
 /// messages is bounded too. With a JGroups member, the cost is the payload length.
-pub(super) const MIN_MESSAGE_COST: u64 = 128;
+pub(crate) const MIN_MESSAGE_COST: u64 = 128;
 
 /// The parameters that all accounts of a layer share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,7 @@ impl Account {
     /// Creates an account with full credit. `both_rgroups` is true if both ends are rgroups
     /// members.
     pub(super) fn new(limits: &CreditLimits, epoch: u32, both_rgroups: bool) -> Self {
+        let threshold_floor = if both_rgroups { limits.threshold() / 4 } else { 0 };
         Self {
             epoch,
             requests: AckState::Acknowledged,
@@ -58,9 +59,10 @@ impl Account {
             outgoing: Outgoing {
                 balance: limits.max,
                 grants_unconditionally: !both_rgroups,
+                min_eager_request: threshold_floor,
                 ..Outgoing::default()
             },
-            incoming: Incoming::default(),
+            incoming: Incoming { threshold_floor, ..Incoming::default() },
         }
     }
 
@@ -89,6 +91,9 @@ pub(super) struct Outgoing {
     /// enough without being asked. Credit is then requested as soon as a message blocks, without
     /// waiting for `max_block_time`.
     requests_eagerly: bool,
+    /// The least that an eager request asks for. Requests for single messages would be repeated with
+    /// every member in every round trip.
+    min_eager_request: u64,
     /// Set for a JGroups peer, which grants any requested amount regardless of consumption.
     grants_unconditionally: bool,
 }
@@ -106,8 +111,10 @@ impl Outgoing {
         self.charged += cost;
     }
 
-    /// Requests credit from an rgroups peer as soon as a message blocks.
+    /// Requests credit from an rgroups peer as soon as a message blocks, and only as much as it needs,
+    /// because a stalled route may hold the rest.
     pub(super) fn request_eagerly(&mut self) {
+        self.min_eager_request = 0;
         self.requests_eagerly |= !self.grants_unconditionally;
     }
 
@@ -163,7 +170,8 @@ impl Outgoing {
         if !(due || at_once) {
             return None;
         }
-        self.requested_bytes = request_cap.unwrap_or(0).max(shortfall);
+        let least = if due || below_grant_threshold { 0 } else { self.min_eager_request };
+        self.requested_bytes = request_cap.unwrap_or(least).max(shortfall);
         Some(self.requested_bytes)
     }
 }
@@ -180,6 +188,10 @@ pub(super) struct Incoming {
     pending: Option<PendingRequest>,
     /// A lower grant threshold, learned from a request.
     learned_threshold: Option<u64>,
+    /// The lower bound of `learned_threshold`. A request that overtakes data understates its sender's
+    /// credit, and would lead to a grant per message (silly window syndrome, RFC 813). There is no
+    /// bound for a JGroups sender, which would wait `max_block_time` between its requests.
+    threshold_floor: u64,
     pub(super) last_grant: Option<Time>,
     /// Whether the peer has acknowledged this member's grants.
     pub(super) grants: AckState,
@@ -312,7 +324,7 @@ impl Incoming {
         // Lower the threshold, so that it gets credit without a request next time. If the threshold
         // was reachable, the request merely came early, and the threshold stays.
         if available > 0 && available + self.unconsumed < self.threshold(limits) {
-            self.learned_threshold = Some((available / 2).max(1));
+            self.learned_threshold = Some((available / 2).max(self.threshold_floor).max(1));
         }
         let crosses = self.last_grant.is_some_and(|at| now.since(at) < QUIET_PERIOD);
         let evidence = match self.pending.map(|p| p.evidence) {

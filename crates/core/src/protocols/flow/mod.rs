@@ -16,6 +16,7 @@ mod slow_receivers;
 mod tests;
 
 pub use control::FlowControl;
+pub(crate) use credits::MIN_MESSAGE_COST;
 
 use crate::types::attributes::{ByteSize, plain_values};
 use crate::{Cx, Message, Pool, SendRefusal, wire};

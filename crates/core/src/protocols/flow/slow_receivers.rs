@@ -78,20 +78,19 @@ impl SlowReceivers {
 /// missed.
 pub(super) const REMIND: TimerKey = TimerKey(3);
 
+/// The time from a credit request to the first reminder. Most requests are answered sooner.
+pub(super) const REMIND_DELAY: Duration = Duration::from_millis(250);
+
 /// The interval between reminders. It equals the time after which a receiver concludes from a
 /// pending credit request that its grant was lost. Reminders must be repeated because they are
-/// unreliable: after a partition, the credit request is retransmitted, but the reminder that was
-/// sent with it is not.
+/// unreliable: after a partition, the credit request is retransmitted, but the reminder that
+/// followed it is not.
 const REMIND_INTERVAL: Duration = Duration::from_secs(1);
 
 impl FlowControl {
-    /// Asks the layers below to remind `overdue` of multicasts that they may have missed.
-    pub(super) fn remind(&mut self, overdue: Vec<Uuid>, cx: &mut Cx<'_>) {
-        cx.raise(Dir::Down, AckEvent::Unacknowledged(overdue));
-        cx.arm(REMIND, cx.now + REMIND_INTERVAL);
-    }
-
-    pub(super) fn remind_again(&mut self, cx: &mut Cx<'_>) {
+    /// Asks the layers below to remind the members with a pending request of multicasts that they may
+    /// have missed.
+    pub(super) fn remind(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
         let blockers = self.blockers(None, local);
         let mut overdue = Vec::new();
@@ -106,7 +105,8 @@ impl FlowControl {
             }
         }
         if !overdue.is_empty() {
-            self.remind(overdue, cx);
+            cx.raise(Dir::Down, AckEvent::Unacknowledged(overdue));
+            cx.arm(REMIND, cx.now + REMIND_INTERVAL);
         }
     }
 

@@ -6,8 +6,8 @@
 //! front of the list. The application's operation completes when its message is first sent.
 
 use super::{
-    CreditBudget, MAX_FORWARDED_BYTES, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT,
-    REPEAT_AFTER, Sequencer, is_non_final_fragment,
+    CreditBudget, MAX_WAITING, MAX_WAITING_BYTES, Origin, REPEAT, REPEAT_AFTER, Sequencer,
+    is_non_final_fragment,
 };
 use crate::protocols::flow::{fragment_of, message_range};
 use crate::stack::queued::{Entry, Path};
@@ -35,6 +35,8 @@ pub(super) struct OwnMessages {
     sent_count: usize,
     /// The payload bytes of those messages.
     sent_bytes: u64,
+    /// The `sent_bytes` at which forwarding to an rgroups sequencer pauses.
+    pub(super) window: u64,
     /// Payload bytes of the unsent messages.
     waiting_bytes: u64,
     mode: ForwardingMode,
@@ -174,7 +176,7 @@ impl OwnMessages {
     /// Returns whether messages must come back from `sequencer` before more are forwarded. A
     /// JGroups sequencer may drop forwards, which only a later one reveals, so it has no limit.
     fn is_window_full(&self, sequencer: Uuid) -> bool {
-        self.sent_bytes >= MAX_FORWARDED_BYTES && crate::types::capabilities::is_rgroups(sequencer)
+        self.sent_bytes >= self.window && capabilities::is_rgroups(sequencer)
     }
 
     /// Returns the first unsent message.
@@ -289,9 +291,8 @@ impl OwnMessages {
     /// [`OwnMessages::restart`] next.
     pub(super) fn rewind(&mut self) {
         let unfinished = self.messages.front().and_then(|s| fragment_id(&s.message));
-        for entry in
-            self.ordered_fragments.drain(..).rev().filter(|s| fragment_id(&s.message) == unfinished)
-        {
+        let fragments = self.ordered_fragments.drain(..).rev();
+        for entry in fragments.filter(|s| fragment_id(&s.message) == unfinished) {
             self.messages.push_front(entry);
         }
     }
@@ -350,11 +351,8 @@ impl Sequencer {
         let size = size::framed_payload_len(msg)
             + if msg.headers.is_empty() { 0 } else { msg.headers.encoded_len() };
         if size as u64 > limit {
-            return self.refused.refuse(
-                msg,
-                SendRefusal::TooLarge { size: size as u64, limit },
-                cx,
-            );
+            let refusal = SendRefusal::TooLarge { size: size as u64, limit };
+            return self.refused.refuse(msg, refusal, cx);
         }
         if msg.hints.contains(Hints::DONT_BLOCK) && self.would_block(msg.length(), cx) {
             let by = self.limited_by(msg.length(), cx);
@@ -433,11 +431,10 @@ impl Sequencer {
         if self.own_messages.stop_and_wait_acks().is_none() || !self.may_send(cx.group()) {
             return;
         }
-        if let (Some(to), Some(first), true) = (
-            self.next_hop(cx.local()),
-            self.own_messages.messages.front(),
-            self.own_messages.sent_count > 0,
-        ) {
+        if let Some(to) = self.next_hop(cx.local())
+            && let Some(first) = self.own_messages.messages.front()
+            && self.own_messages.sent_count > 0
+        {
             self.counters.repeated += 1;
             cx.send_down(forward(to, first, true, None));
         }

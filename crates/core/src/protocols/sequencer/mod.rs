@@ -27,7 +27,7 @@ mod seen;
 mod tests;
 mod uniform;
 
-use crate::protocols::flow::FragmentRefusal;
+use crate::protocols::flow::{FragmentRefusal, MIN_MESSAGE_COST};
 use crate::protocols::gms::is_synchronous;
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
@@ -79,6 +79,9 @@ pub(crate) const MAX_WAITING_BYTES: u64 = 256_000;
 /// The payload bytes that may be on their way through an rgroups sequencer before a member stops
 /// forwarding. Credit alone would let every member queue megabytes there, which only adds delay.
 const MAX_FORWARDED_BYTES: u64 = 512_000;
+/// The same limit for all members together, as a multiple of the multicast credit. Grants reach the
+/// sequencer behind the forwards, so it cannot multicast while a larger backlog crosses its link.
+const FORWARDED_CREDITS: u64 = 4;
 const MAX_WAITING: usize = 2000;
 
 /// The SEQUENCER layer.
@@ -99,6 +102,9 @@ pub struct Sequencer {
     /// The maximum cost of a multicast in bytes, assuming that the sequencer is configured like
     /// this member.
     max_cost: u64,
+    /// The most that fragmentation below this layer adds to the cost of a multicast, in bytes: a
+    /// short last fragment has the minimum cost.
+    cost_margin: u64,
     /// Whether the layers above may be waiting for capacity.
     was_full: bool,
     counters: Counters,
@@ -246,18 +252,27 @@ impl Sequencer {
         cx.send_down(m);
     }
 
+    /// Stops tracking the message that is queued in flow control.
+    fn forget_blocked(&mut self, cx: &mut Cx<'_>) {
+        if let Some(Origin::Forwarded(f)) = self.in_flow_control.take().map(|m| m.origin) {
+            f.return_credit(cx);
+        }
+    }
+
     /// Installs a view. The previous sequencer's messages were delivered before it.
     fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let local = cx.local();
         let former = self.sequencer();
         self.view = Some(Arc::clone(view));
         let next = view.coordinator();
-        if let Some(accounts) = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply)) {
-            let max = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
-            // With fragmentation below this layer, only each fragment must fit the credit.
-            let fragment = cx.ask_below(|reply| Query::FragmentSize(reply));
-            self.max_cost = if fragment.is_some_and(|size| size <= max) { u64::MAX } else { max };
-        }
+        let accounts = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply));
+        let max = accounts.iter().flatten().map(|a| a.max).max().unwrap_or(u64::MAX);
+        let share = max.saturating_mul(FORWARDED_CREDITS) / view.members.len() as u64;
+        self.own_messages.window = share.clamp(1, MAX_FORWARDED_BYTES);
+        // With fragmentation below this layer, only each fragment must fit the credit.
+        let fragment = cx.ask_below(|reply| Query::FragmentSize(reply));
+        self.max_cost = if fragment.is_some_and(|size| size <= max) { u64::MAX } else { max };
+        self.cost_margin = if fragment.is_some() { MIN_MESSAGE_COST } else { 0 };
         self.uniform.leave_view(view, cx);
         let ends_term = former == Some(local) && next != local;
         if ends_term {
@@ -270,11 +285,7 @@ impl Sequencer {
         // this member with the same sequencer, which has missed the forwards sent during the
         // partition.
         if former != Some(next) || view.reunites(next) {
-            if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
-                self.in_flow_control.take()
-            {
-                f.return_credit(cx);
-            }
+            self.forget_blocked(cx);
             self.ordering.resign();
             let kept = former.is_none() || self.config.flush_forward_table;
             let kept = kept && !cx.mutant(Mutant::ForwardedOnce);
@@ -334,9 +345,6 @@ struct CreditBudget {
     margin: u64,
 }
 
-/// The minimum cost of a message between rgroups members, in bytes.
-const MIN_COST: u64 = 128;
-
 impl CreditBudget {
     fn of(dest: Option<Uuid>) -> Self {
         Self { dest, left: None, limit: u64::MAX, margin: 0 }
@@ -344,11 +352,9 @@ impl CreditBudget {
 
     /// Returns the budget for ordered multicasts, which must never be too high: a message that waited
     /// in flow control unnoticed could be sent in a later term.
-    fn for_ordering(cx: &Cx<'_>) -> Self {
+    fn for_ordering(margin: u64, cx: &Cx<'_>) -> Self {
         // A full send window pauses flow control.
         let limit = cx.ask_below(|reply| Query::SendWindowCapacity(reply)).unwrap_or(u64::MAX);
-        // With fragmentation below this layer, a short last fragment has the minimum cost.
-        let margin = cx.ask_below(|reply| Query::FragmentSize(reply)).map_or(0, |_| MIN_COST);
         Self { limit, margin, ..Self::of(None) }
     }
 
@@ -360,7 +366,7 @@ impl CreditBudget {
             Some(_) => 0,
             None => u64::MAX,
         });
-        let cost = (bytes as u64).max(MIN_COST) + self.margin;
+        let cost = (bytes as u64).max(MIN_MESSAGE_COST) + self.margin;
         let Some(rest) = left.checked_sub(cost) else { return false };
         *left = rest;
         true
@@ -392,11 +398,7 @@ impl Protocol for Sequencer {
         self.own_messages.close(cx);
         self.ordering.close(cx);
         self.delivering.close(cx);
-        if let Some(BlockedMessage { origin: Origin::Forwarded(f), .. }) =
-            self.in_flow_control.take()
-        {
-            f.return_credit(cx);
-        }
+        self.forget_blocked(cx);
         self.uniform = UniformDelivery::new(self.config.uniform);
         self.view = None;
     }
@@ -450,12 +452,9 @@ impl Protocol for Sequencer {
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
-        match key {
-            ADVANCE => {
-                if let Some(view) = &self.view {
-                    self.uniform.advance(view, cx);
-                }
-            }
+        match (key, &self.view) {
+            (ADVANCE, Some(view)) => self.uniform.advance(view, cx),
+            (ADVANCE, None) => {}
             _ => self.repeat(cx),
         }
     }

@@ -142,7 +142,8 @@ impl OrderingQueue {
 
     /// Queues the forwards that arrived before the view.
     pub(super) fn order_held(&mut self) {
-        self.queue.extend(self.held.drain(..).map(QueueEntry::Forwarded));
+        let held = core::mem::take(&mut self.held);
+        self.queue.extend(held.into_iter().map(QueueEntry::Forwarded));
     }
 
     /// Stops ordering, and holds the queued forwards.
@@ -310,7 +311,7 @@ impl Sequencer {
 
     /// Multicasts the queued messages in order.
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
-        let mut budget = CreditBudget::for_ordering(cx);
+        let mut budget = CreditBudget::for_ordering(self.cost_margin, cx);
         let mut credit_to_return: Vec<Consumed> = Vec::new();
         loop {
             if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut credit_to_return, cx)

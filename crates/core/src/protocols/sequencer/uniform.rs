@@ -2,10 +2,11 @@
 //! ("safe" delivery in Totem and Spread).
 //!
 //! A member's *position* is the highest seqno up to which it has received the sequencer's
-//! multicasts. Members report their position to the sequencer once per turn, and the sequencer
-//! multicasts the minimum. Reporting is on demand: a member with `uniform` set reports first in
-//! each view, and the others follow. Messages that are still held when the view ends are delivered
-//! after [`AppEvent::NotUniform`].
+//! multicasts. Members report their position to the sequencer, which multicasts the minimum. A
+//! member reports once per announcement, so reports slow down when they congest the sequencer's
+//! link. Reporting is on demand: a member with `uniform` set reports first in each view, and the
+//! others follow. Messages that are still held when the view ends are delivered after
+//! [`AppEvent::NotUniform`].
 //!
 //! The reports are an rgroups extension. In a view with a JGroups member, messages are therefore
 //! delivered without this guarantee.
@@ -47,6 +48,8 @@ pub(super) struct UniformDelivery {
 struct PerViewState {
     /// Whether this member has reported its position and no ordered message has arrived since.
     reported: bool,
+    /// The position in this member's last report, until the next announcement arrives.
+    unanswered_report: Option<i64>,
     /// At the sequencer: the minimum position that it last multicast.
     announced: Option<i64>,
     /// Whether [`AppEvent::NotUniform`] was emitted.
@@ -113,14 +116,10 @@ impl UniformDelivery {
 
     /// Like [`UniformDelivery::deliver`], for a run.
     pub(super) fn deliver_run(&mut self, run: MessageRun, cx: &mut Cx<'_>) {
-        match run.span().filter(|_| self.enabled) {
-            Some((_, first, last)) => self.held.push_back(HeldMessages {
-                messages: OrderedMessages::Run(run),
-                first,
-                last,
-            }),
-            None => cx.run_up(run),
-        }
+        let Some((_, first, last)) = run.span().filter(|_| self.enabled) else {
+            return cx.run_up(run);
+        };
+        self.held.push_back(HeldMessages { messages: OrderedMessages::Run(run), first, last });
     }
 
     /// Schedules a report after the stream has advanced or a view has begun.
@@ -144,6 +143,7 @@ impl UniformDelivery {
             };
             let progress = (view, seqno);
             reports.entry(src).and_modify(|r| *r = progress.max(*r)).or_insert(progress);
+            self.in_view.unanswered_report = None;
             cx.arm(ADVANCE, cx.now);
             cx.mark_consumed(Consumed::one(src, m.receipt));
             false
@@ -169,6 +169,9 @@ impl UniformDelivery {
             .ask_below(|reply| Query::DeliveredUpTo { of: sequencer, multicast: true, reply })
             .unwrap_or_default();
         let received_by_all = progress(&self.sequencer_minimums, sequencer, view);
+        // Once all members have reported, the minimum is certain to approach any higher report.
+        let awaits_announcement = received_by_all > Some(NOTHING_RECEIVED)
+            && self.in_view.unanswered_report > received_by_all;
         if sequencer == cx.local() {
             let others = view.members[1..].iter().map(|m| progress(&self.member_reports, *m, view));
             let enabled = self.enabled || others.clone().any(|n| n.is_some());
@@ -184,8 +187,10 @@ impl UniformDelivery {
                 cx.send_down(message(None, (number, lowest)));
             }
         } else if (self.enabled || received_by_all.is_some())
+            && !awaits_announcement
             && !core::mem::replace(&mut self.in_view.reported, true)
         {
+            self.in_view.unanswered_report = Some(received_locally);
             cx.send_down(message(Some(sequencer), (number, received_locally)));
         }
         let safe = self.held.iter().take_while(|h| Some(h.last) <= received_by_all).count();

@@ -241,7 +241,7 @@ fn responses_arrive(
         let exemption = exemption.or(held.then_some(Exemption::Backpressure));
         let exemption = exemption
             .or((!faults.none_in(since, deadline)).then_some(Exemption::DeadlinesDuringFaults));
-        // The final round has no faults and little load.
+        // The final round has no faults, and its RPCs have time to outlast any backpressure.
         let is_final = final_round.is_some_and(|start| rpc.began >= start);
         let exemption = exemption.filter(|_| !is_final);
         let arrived = |r: &MemberResponse| {

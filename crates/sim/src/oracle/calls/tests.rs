@@ -345,6 +345,19 @@ fn lost_response_violates_rpc_execution() {
 }
 
 #[test]
+fn late_response_in_the_final_round_violates_rpc_execution() {
+    for (ended, violates) in [(at(0) + Duration::from_millis(1), false), (at(50), true)] {
+        let mut h = three_members_in_one_view();
+        phase(&mut h, Phase::FinalRound);
+        let op = call(&mut h, A, Some(&[B]), Wait::All);
+        h.calls[0].within = Duration::from_secs(60);
+        execute(&mut h, B, op, ResponseKind::Value);
+        end_at(&mut h, ended, op, &[answered(op, B)]);
+        assert_eq!(found(&h) == [Invariant::RpcExecution], violates, "{ended}");
+    }
+}
+
+#[test]
 fn missing_response_at_rest_violates_rpc_execution() {
     assert_eq!(unanswered_at_rest(RpcBehaviour::Respond), [Invariant::RpcExecution]);
     assert!(unanswered_at_rest(RpcBehaviour::Hang).is_empty());

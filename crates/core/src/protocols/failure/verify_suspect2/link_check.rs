@@ -141,6 +141,8 @@ impl VerifySuspect2 {
         // A link can recover while nothing continues its check, and only a response ends the check.
         for (peer, _) in self.link_checks.iter().filter(|(_, check)| !check.needs_padded_probe()) {
             probe(self.config.id, *peer, cx);
+        }
+        if !self.link_checks.is_empty() {
             cx.arm(REPEAT_LINK_CHECKS, cx.now + REPEAT_INTERVAL);
         }
         let broken = self.link_checks.iter().filter(|(_, check)| check.needs_padded_probe());

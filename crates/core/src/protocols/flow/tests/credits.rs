@@ -471,3 +471,31 @@ fn cost_has_a_minimum_between_rgroups_members() {
     assert_eq!(costs(true), [128, 128, 128, 129]);
     assert_eq!(costs(false), [0, 1, 128, 129]);
 }
+
+#[test]
+fn request_that_overtakes_data_does_not_cause_a_grant_per_message() {
+    let mut receiver = Account::new(&LIMITS, 0, true).incoming;
+    let mut grants = 0;
+    for message in 0..100 {
+        receiver.arrived(200);
+        grants += receiver.consumed(200, Time::ZERO, &LIMITS).iter().count();
+        if message == 0 {
+            assert_eq!(receiver.requested(200, Time::ZERO, &LIMITS), Some(200));
+        }
+    }
+    assert!((1..=15).contains(&grants), "{grants}");
+}
+
+#[test]
+fn eager_sender_does_not_request_credit_per_message() {
+    let mut sender = Account::new(&LIMITS, 0, true).outgoing;
+    sender.spend(LIMITS.max);
+    assert_eq!(sender.request(200, true, None, &LIMITS), Some(200));
+    let mut requests = 0;
+    for _ in 0..100 {
+        sender.credit(200, &LIMITS);
+        sender.spend(200);
+        requests += sender.request(200, false, None, &LIMITS).iter().count();
+    }
+    assert!((1..=15).contains(&requests), "{requests}");
+}

@@ -120,11 +120,6 @@ impl Acks {
         self.backlog.unsent(|_| self.blockers(window, local))
     }
 
-    /// Returns the multicasts that wait for window capacity.
-    pub(super) fn queued(&self) -> impl Iterator<Item = &Message> {
-        self.backlog.queued(None)
-    }
-
     /// Returns whether `member` itself has acknowledged `seqno`.
     pub(super) fn is_confirmed(&self, member: Uuid, seqno: i64) -> bool {
         matches!(self.table.get(&member), Some(Position::Acknowledged(upto)) if *upto >= seqno)

@@ -173,7 +173,7 @@ impl ReliableMulticast {
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
-        let queued: Vec<_> = self.acks.iter().flat_map(|acks| acks.queued()).collect();
+        let queued: Vec<_> = self.acks.iter().flat_map(|acks| acks.backlog.queued(None)).collect();
         self.partly_sent.enter(v, cx.local(), &queued);
         if v.members.iter().any(|m| v.peer(*m) != PeerChange::Continuing) {
             self.resend_partly_sent(v, cx);

@@ -376,7 +376,7 @@ impl Protocol for ReliableMulticast {
             Query::MulticastsBlocked(reply) => reply.send(self.repair.are_multicasts_held()),
             Query::Unsent(reply) => reply.send(self.unsent(group)?),
             Query::Queued(filter, reply) if filter.dest.is_none() => {
-                let backlogged = self.acks.iter().flat_map(Acks::queued);
+                let backlogged = self.acks.iter().flat_map(|acks| acks.backlog.queued(None));
                 filter.answer(reply, self.repair.held_back().iter().chain(backlogged))
             }
             Query::Unconfirmed(reply) => reply.send(self.unconfirmed()?),

@@ -145,13 +145,8 @@ impl ReliableMulticast {
         let mut released = Batch::new(src, true, false);
         while upto.wrapping_sub(window.delivered()) > 0 {
             let Some(m) = window.release() else { break };
-            let to = if m.has(Flags::OOB) {
-                &mut oob_first
-            } else if batch.oob {
-                &mut released
-            } else {
-                &mut *batch
-            };
+            let regular = if batch.oob { &mut released } else { &mut *batch };
+            let to = if m.has(Flags::OOB) { &mut oob_first } else { regular };
             to.push(m.into());
         }
         for b in [&mut oob_first, &mut released, batch] {

@@ -371,13 +371,8 @@ impl ReliableUnicast {
         let mut released = Batch::new(peer, false, false);
         while let Some(m) = conn.window.release() {
             self.counters.received += 1;
-            let to = if m.has(Flags::OOB) {
-                &mut oob_first
-            } else if batch.oob {
-                &mut released
-            } else {
-                &mut *batch
-            };
+            let regular = if batch.oob { &mut released } else { &mut *batch };
+            let to = if m.has(Flags::OOB) { &mut oob_first } else { regular };
             to.push(m.into());
         }
         if core::mem::take(&mut conn.awaited) {

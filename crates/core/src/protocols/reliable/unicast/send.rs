@@ -332,7 +332,11 @@ impl ReliableUnicast {
     pub(super) fn probe_idle_connections(&mut self, cx: &mut Cx<'_>) {
         for (peer, conn) in &mut self.sends {
             if conn.next_probe().is_some_and(|at| at <= cx.now) {
-                let over = conn.probes.partition_point(|after| conn.used_at + *after <= cx.now);
+                // Skip the probes that would precede the response to this one.
+                let rtt = cx.ask_below(|reply| crate::Query::RoundTripTime(*peer, reply));
+                let answered_at = cx.now + rtt.unwrap_or_default();
+                let over =
+                    conn.probes.partition_point(|after| conn.used_at + *after <= answered_at);
                 conn.probes = &conn.probes[over..];
                 if cx.is_member(*peer) {
                     conn.probe(*peer, cx);

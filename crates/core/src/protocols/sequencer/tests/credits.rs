@@ -2,6 +2,7 @@
 //! down. Member 0 starts as the sequencer.
 
 use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::frag::{Frag2, Frag2Config};
 use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::testing::cluster::{Cluster, rgroups_uuid};
@@ -63,8 +64,24 @@ fn stalled_receiver_blocks_senders_with_bounded_queues() {
 }
 
 #[test]
-fn queue_at_the_sequencer_is_bounded_below_the_credit() {
+fn forwards_of_all_members_share_one_limit() {
     let mfc = MfcConfig { max_credits: ByteSize(CREDIT), ..MfcConfig::default() };
+    let mut c = Cluster::ordered(12, &mfc, &UfcConfig::default(), 10_000);
+    c.consuming[2] = false;
+    for i in 0..330 {
+        c.multicast_filled(1 + i % 11, 4_000, i as u8);
+    }
+    c.run(SECOND);
+    let queued_bytes = c.gauge(0, "SEQUENCER", "waiting_forwards") * 4_000;
+    assert!((3 * CREDIT..=5 * CREDIT).contains(&queued_bytes), "{queued_bytes}");
+    c.resume(2);
+    c.run(SECOND);
+    assert!(c.delivered.iter().all(|delivered| delivered.len() == 330));
+}
+
+#[test]
+fn queue_at_the_sequencer_is_bounded_below_the_credit() {
+    let mfc = MfcConfig { max_credits: ByteSize(10 * CREDIT), ..MfcConfig::default() };
     let ufc = UfcConfig { max_credits: ByteSize(4_000_000), ..UfcConfig::default() };
     let mut c = Cluster::ordered(3, &mfc, &ufc, 10_000);
     c.consuming[2] = false;
@@ -238,4 +255,26 @@ fn term_that_ends_with_a_full_send_window_leaves_nothing_in_flow_control() {
     assert_ne!(c.gauge(0, "MFC", "waiting_messages"), 0);
     c.install(&[1, 0, 2]);
     assert_eq!(c.gauge(0, "MFC", "waiting_messages"), 0);
+}
+
+#[test]
+fn budget_covers_short_fragments_below_the_sequencer() {
+    let middle = || -> Vec<Box<dyn Protocol>> {
+        let frag = Frag2::new(Frag2Config { frag_size: ByteSize(1_000) });
+        alloc::vec![Box::new(frag), Box::new(Sequencer::new(SequencerConfig::default()))]
+    };
+    let mfc = MfcConfig { max_credits: ByteSize(CREDIT), ..MfcConfig::default() };
+    let ids = (1..=3).map(rgroups_uuid).collect();
+    let mut c = Cluster::with_layers(&Vec::new, &middle, ids, &mfc, &UfcConfig::default(), 10_000);
+    c.consuming[2] = false;
+    for fill in 0..250 {
+        c.multicast_filled(1, 1_000, fill);
+    }
+    c.run(SECOND);
+    // The grant releases a batch, which exhausts the credit again.
+    c.resume(2);
+    c.consuming[2] = false;
+    c.run(SECOND);
+    let waiting = c.gauge(0, "MFC", "waiting_messages");
+    assert!((1..=2).contains(&waiting), "{waiting} fragments wait");
 }

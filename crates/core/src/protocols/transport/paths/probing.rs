@@ -80,14 +80,18 @@ impl Paths {
     }
 
     /// Counts a packet that arrived from the network.
-    pub(crate) fn count_received(&mut self, from: SocketAddr, multicast: bool) {
+    pub(in crate::protocols::transport) fn count_received(
+        &mut self,
+        from: SocketAddr,
+        multicast: bool,
+    ) {
         self.receiver
             .count(from, if multicast { TrafficKind::Multicast } else { TrafficKind::Unicast });
     }
 
     /// Handles a message with a round-trip request or response. Returns a response to send, or a
     /// reassembled packet to process.
-    pub(crate) fn receive(
+    pub(in crate::protocols::transport) fn receive(
         &mut self,
         src: Uuid,
         from: Option<SocketAddr>,
@@ -143,7 +147,11 @@ impl Paths {
     }
 
     /// Handles the response of a JGroups member, which a higher layer has received.
-    pub(crate) fn on_jgroups_response(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+    pub(in crate::protocols::transport) fn on_jgroups_response(
+        &mut self,
+        member: Uuid,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(path) = self.paths.get_mut(&member) else { return };
         path.on_unnumbered_response(cx.now);
         self.multicast_queue.limits = None;
@@ -151,14 +159,14 @@ impl Paths {
     }
 
     /// Handles a retransmission request of a JGroups member.
-    pub(crate) fn on_jgroups_loss(&mut self, member: Uuid, cx: &Cx<'_>) {
+    pub(in crate::protocols::transport) fn on_jgroups_loss(&mut self, member: Uuid, cx: &Cx<'_>) {
         let Some(path) = self.paths.get_mut(&member) else { return };
         self.congestion_events += u64::from(path.on_retransmission_request(cx.now));
         self.multicast_queue.limits = None;
     }
 
     /// Checks whether multicasts reach all members.
-    pub(crate) fn check_multicast(&mut self, cx: &mut Cx<'_>) {
+    pub(in crate::protocols::transport) fn check_multicast(&mut self, cx: &mut Cx<'_>) {
         let is_due = cx.now.since(self.multicast_queue.last_probe.at) >= MULTICAST_CHECK_INTERVAL;
         if self.ip_multicast && is_due && !self.receivers.is_empty() {
             self.probe(None, cx);
@@ -166,7 +174,7 @@ impl Paths {
     }
 
     /// Repeats the probes that have timed out.
-    pub(crate) fn on_probe_timer(&mut self, cx: &mut Cx<'_>) {
+    pub(in crate::protocols::transport) fn on_probe_timer(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now;
         let due = self.paths.iter().filter(|(_, p)| p.deadline().is_some_and(|at| at <= now));
         let mut repeat_multicast = false;
@@ -313,7 +321,7 @@ impl Paths {
 
 /// The result of [`Paths::receive`].
 #[derive(Debug)]
-pub(crate) enum Received {
+pub(in crate::protocols::transport) enum Received {
     Nothing,
     /// The request must be answered with this payload.
     Respond(Body),
