@@ -200,6 +200,11 @@ impl Links {
         self.peers.len() < self.config.max_peers
     }
 
+    /// Lets the next frame to each failed peer open a connection.
+    pub(super) fn clear_backoffs(&mut self) {
+        self.peers.retain(|_, peer| !matches!(peer.state, State::Backoff { .. }));
+    }
+
     /// Removes the peers whose backoff ended at least `age` ago.
     fn forget_failed_peers(&mut self, now: Time, age: Duration) {
         self.peers

@@ -305,7 +305,8 @@ impl Node {
             (NetOp::RetainPeers(keep), TransportIo::Mesh(mesh), _) => {
                 mesh.links.retain(now, &keep, out)
             }
-            (NetOp::RetainPeers(_), TransportIo::Datagrams(_), _) => {}
+            (NetOp::ClearBackoffs, TransportIo::Mesh(mesh), _) => mesh.links.clear_backoffs(),
+            (NetOp::RetainPeers(_) | NetOp::ClearBackoffs, TransportIo::Datagrams(_), _) => {}
             (NetOp::Shutdown, io, streams) => {
                 if let TransportIo::Mesh(mesh) = io {
                     mesh.links.shutdown(now, out);

@@ -34,6 +34,9 @@ pub enum NetOp {
     Provider(ProtId, ProviderRequest),
     /// Closes the connections to all peers outside this list, after a view change.
     RetainPeers(Vec<SocketAddr>),
+    /// Ends the backoff of all failed connections. A new member may listen at an address that
+    /// refused a connection just before.
+    ClearBackoffs,
     /// Sends the queued data and closes all connections gracefully, after the member has left.
     Shutdown,
     /// Multicasts a request to the discovery address of MPING.

@@ -333,6 +333,11 @@ impl Cluster {
         self.network.drops_multicasts = true;
     }
 
+    /// Returns the hosts that have had a proxy.
+    pub(crate) fn proxied_hosts(&self) -> Vec<Host> {
+        self.streams.proxies.keys().copied().collect()
+    }
+
     /// Starts or stops the proxy of the node's host. Stopping it resets the node's connections.
     pub fn set_proxy(&mut self, name: &str, proxy: Proxy) {
         let host = self.host(name).unwrap_or_else(|| self.add_member(name));

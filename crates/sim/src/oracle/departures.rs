@@ -6,6 +6,7 @@
 use super::faults::{FaultKind, Faults, member_violation};
 use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
+use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
@@ -46,6 +47,18 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &TimeBounds) -> Ve
         }
     }
     found
+}
+
+/// Returns whether a member ahead of `observer` in its view has departed behind a proxy by `at`. The
+/// observer cannot take over as coordinator before that member's heartbeats have timed out.
+fn follows_hidden_crash(h: &History, c: &Conditions, observer: Incarnation, at: Time) -> bool {
+    let views = h.views_of(observer);
+    let Some((_, view)) = views.iter().rfind(|(i, _)| h.entries[*i].at < at) else { return false };
+    let ahead = view.members.iter().take_while(|m| **m != h.id(observer));
+    ahead.filter_map(|m| h.incarnation_of(*m)).any(|member| {
+        c.proxied_hosts.contains(&h.incarnations[member.0].host)
+            && h.departure_of(member).is_some_and(|i| h.entries[i].at <= at)
+    })
 }
 
 /// [`Invariant::TimelyExclusion`]: once a member has seen the connection to a killed process close,
@@ -89,6 +102,7 @@ fn witnessed_crashes_are_detected_promptly(
                 let disturbed = spans
                     .any(|s| s.kind != FaultKind::Crash && s.from <= f.at && s.to >= since)
                     || last_power_off.is_some_and(|at| at >= since)
+                    || !prompt && follows_hidden_crash(h, c, incarnation, f.at)
                     || !prompt && f.at.since(last_departure) < RING_REPAIR;
                 let exemption = match (c.loss > 0.0, disturbed) {
                     (true, _) => Some(Exemption::LostSuspicion),

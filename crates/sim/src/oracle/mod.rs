@@ -112,6 +112,8 @@ pub struct Conditions {
     pub stale_seeds: usize,
     /// The hosts that the discovery source does not list.
     pub unlisted_hosts: Vec<crate::network::Host>,
+    /// The hosts behind a proxy, whose crashes only heartbeats reveal.
+    pub proxied_hosts: Vec<crate::network::Host>,
     /// The window sizes that bound the data in flight, if the stack has such windows.
     pub windows: Option<WindowCapacity>,
     /// The time bounds of the run. If `None`, the checks that need them are skipped.

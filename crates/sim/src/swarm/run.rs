@@ -194,6 +194,7 @@ fn conditions(c: &Configuration, cluster: &Cluster) -> Conditions {
         stale_seeds: FewSeeds::of(c).map_or(0, |source| source.stale),
         unlisted_hosts: FewSeeds::of(c)
             .map_or(Vec::new(), |source| source.unlisted(c.run_spec.members)),
+        proxied_hosts: cluster.proxied_hosts(),
         windows: c.stack_params.windows.clone(),
         bounds: Some(bounds(c)),
     }
@@ -435,13 +436,16 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
         self.set_ping_store_down(false);
-        if let Some(source) = &mut self.few_seeds {
-            source.catch_up(&self.cluster);
-        }
         // The time limit allows for one round of failure detection, three merge intervals and the
         // merge itself.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);
-        self.cluster.run_until(bound, is_one_group);
+        self.cluster.run_until(bound, |cluster| {
+            // A listed member can still end now, when it learns of its eviction.
+            if let Some(source) = &mut self.few_seeds {
+                source.catch_up(cluster);
+            }
+            is_one_group(cluster)
+        });
         // A suspicion that arose before the faults ended can still change the view, so wait for one
         // more round of failure detection.
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));

@@ -103,6 +103,7 @@ fn conditions() -> Conditions {
         state_padding: 0,
         stale_seeds: 0,
         unlisted_hosts: Vec::new(),
+        proxied_hosts: Vec::new(),
         windows: None,
         bounds: None,
     }

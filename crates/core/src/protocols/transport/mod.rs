@@ -146,13 +146,13 @@ impl Transport {
             paths.install_view(cx);
         }
         self.unresolved.retain_multicast_lookups(|m| view.contains(m));
+        cx.net(NetOp::ClearBackoffs);
         cx.arm_by(RETAIN, cx.now + LEAVE_GRACE);
     }
 
     /// Drops the connections and queues of departed members whose grace period has ended.
     fn retain_peers(&mut self, cx: &mut Cx<'_>) {
-        let view = self.view.clone().filter(|_| cx.group().view.is_some());
-        let Some(view) = view else { return };
+        let Some(view) = self.view.clone().filter(|_| cx.group().view.is_some()) else { return };
         let now = cx.now;
         self.departed.retain(|m, left| {
             let is_gone = now.since(*left) >= LEAVE_GRACE;

@@ -317,6 +317,7 @@ fn refuse_all(s: &mut TestStack) -> Vec<WireMessage> {
                 | NetOp::Stream(..)
                 | NetOp::Provider(..)
                 | NetOp::RetainPeers(_)
+                | NetOp::ClearBackoffs
                 | NetOp::Discovery(_)
                 | NetOp::Shutdown => {}
             }
@@ -419,6 +420,7 @@ fn cleared_member_is_announced_and_watched_again() {
             | NetOp::Stream(..)
             | NetOp::Provider(..)
             | NetOp::RetainPeers(_)
+            | NetOp::ClearBackoffs
             | NetOp::Discovery(_)
             | NetOp::Shutdown => {}
         }
