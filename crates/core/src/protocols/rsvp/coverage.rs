@@ -42,6 +42,9 @@ pub(super) struct StreamState {
     /// The coordinator, which is the sequencer under total order, and the number of the view in
     /// which its term began. A new term begins when the coordinator changes and at every merge.
     sequencer: Option<(Uuid, u64)>,
+    /// The position in the sequencer's stream when its term began here, if this member had skipped
+    /// views. The term may have begun in one of those, and uniform delivery may hold their messages.
+    skipped_upto: Option<i64>,
     /// Whether the application has ever sent a reliable multicast that bypasses total order.
     sent_unordered: bool,
 }
@@ -96,11 +99,14 @@ impl Coverage {
 }
 
 impl StreamState {
-    pub(super) fn install(&mut self, view: &ViewChange) {
+    pub(super) fn install(&mut self, view: &ViewChange, cx: &Cx<'_>) {
+        let has_skipped = view.id.id.saturating_sub(self.view) > 1 && view.reunited.is_empty();
         self.view = view.id.id;
         if !view.reunited.is_empty() || self.sequencer.is_none_or(|(m, _)| m != view.coordinator())
         {
             self.sequencer = Some((view.coordinator(), self.view));
+            self.skipped_upto =
+                self.position(Path::Ordered, cx).filter(|_| has_skipped).map(|p| p.1);
         }
     }
 
@@ -177,10 +183,8 @@ impl StreamState {
 
     /// Returns the position of the incoming message `m` in its stream.
     pub(super) fn position_of(&self, m: &Message) -> Coverage {
-        let ordered = m
-            .ordered
-            .as_ref()
-            .map(|m| OrderedPosition { view: self.view, number: m.sequencer_seqno });
+        let seqno = m.ordered.as_ref().map(|m| m.sequencer_seqno);
+        let ordered = seqno.map(|number| OrderedPosition { view: self.view, number });
         let connection = if m.is_multicast() { None } else { connection_id(m) };
         Coverage { own_stream: sequence_number(m), connection, ordered }
     }
@@ -189,7 +193,8 @@ impl StreamState {
     pub(super) fn includes(&self, coverage: &Coverage, m: &Message) -> bool {
         let ordered = m.ordered.as_ref().zip(coverage.ordered).is_some_and(|(m, at)| {
             let same_term = self.sequencer.is_some_and(|(_, since)| since <= at.view);
-            self.view < at.view || (same_term && m.sequencer_seqno <= at.number)
+            let last = if same_term { Some(at.number) } else { self.skipped_upto };
+            self.view < at.view || Some(m.sequencer_seqno) <= last
         });
         let Coverage { own_stream, connection, .. } = self.position_of(m);
         ordered
@@ -204,18 +209,17 @@ impl StreamState {
             _ if self.view < at.view => false,
             Some((by, since)) if since <= at.view => is_delivered((by, true), at.number, cx),
             // That sequencer's term has ended. This member delivers no more of its stream after the
-            // view change, so there is nothing left to wait for.
-            Some(_) | None => true,
+            // view change, so only the messages of skipped views remain.
+            Some((by, _)) => self.skipped_upto.is_none_or(|n| is_delivered((by, true), n, cx)),
+            None => true,
         };
         // If the sender has replaced the unicast connection, missing messages of the old one never
         // arrive, so they count as delivered. This cannot mislead the sender: it abandons a
         // connection with unacknowledged messages only when it excludes the receiver, and then it
         // no longer waits for that receiver's acknowledgements.
         let is_replaced = |conn_id| {
-            cx.ask_below(|reply| {
-                Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id }, reply)
-            })
-            .unwrap_or(false)
+            let position = StreamPosition::Unicast { of: source.0, conn_id };
+            cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
         };
         let has_own_stream =
             |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);

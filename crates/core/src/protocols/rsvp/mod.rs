@@ -187,7 +187,7 @@ impl Protocol for Rsvp {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
-                self.streams.install(view);
+                self.streams.install(view, cx);
                 self.forget_departed(view);
                 self.losses.forget_departed(view);
                 self.reports.forget_departed(view);

@@ -215,9 +215,13 @@ impl FdSock2 {
     /// Their original accuser may fail too, and no other member would then repeat the suspicion.
     fn update_neighbour(&mut self, cx: &mut Cx<'_>) {
         let (skipped, wanted) = self.ring(cx.group());
-        if skipped.iter().any(|m| !self.accused.contains(m)) {
-            self.accused.extend(skipped);
+        let adopted: Vec<Uuid> = skipped.into_iter().filter(|m| self.accused.insert(*m)).collect();
+        if adopted.iter().any(|m| self.cleared.get(m).is_none_or(|c| c.backoff_until <= cx.now)) {
             self.announce(cx);
+        } else if !adopted.is_empty() {
+            // These accusations may have crossed their withdrawal. If they were repeated at once, they
+            // could do so again, and circulate forever.
+            cx.arm_if_idle(REPEAT, cx.now + self.config.suspect_msg_interval);
         }
         if wanted == self.watch.neighbour() {
             return;
@@ -250,10 +254,8 @@ impl FdSock2 {
                 return announced.request(neighbour, cx);
             }
             let wanted = Some([neighbour].into());
-            cx.raise(
-                Dir::Down,
-                DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted },
-            );
+            let request = DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted };
+            cx.raise(Dir::Down, request);
         }
     }
 
@@ -565,11 +567,9 @@ impl FdSock2 {
                     if is_wanted && !header.members.is_empty() {
                         self.ports.insert(member, PortHistory::Proxied);
                     }
-                    self.on_probe_outcome(
-                        conn,
-                        if is_wanted { ProbeOutcome::Member } else { ProbeOutcome::OtherMember },
-                        cx,
-                    );
+                    let outcome =
+                        if is_wanted { ProbeOutcome::Member } else { ProbeOutcome::OtherMember };
+                    self.on_probe_outcome(conn, outcome, cx);
                 }
             }
             FdSock2Kind::Suspect | FdSock2Kind::Unsuspect => {
