@@ -5,6 +5,7 @@
 
 use super::faults::{FaultKind, Faults, member_violation};
 use super::time_bounds::TimeBounds;
+use super::timeliness::view_at;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
@@ -49,16 +50,22 @@ fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &TimeBounds) -> Ve
     found
 }
 
-/// Returns whether a member ahead of `observer` in its view has departed behind a proxy by `at`. The
-/// observer cannot take over as coordinator before that member's heartbeats have timed out.
+/// Returns whether the coordinator of `observer`, or one that should have succeeded it, has crashed
+/// behind a proxy by `at`. No member takes over before its heartbeats have timed out.
 fn follows_hidden_crash(h: &History, c: &Conditions, observer: Incarnation, at: Time) -> bool {
-    let views = h.views_of(observer);
-    let Some((_, view)) = views.iter().rfind(|(i, _)| h.entries[*i].at < at) else { return false };
-    let ahead = view.members.iter().take_while(|m| **m != h.id(observer));
-    ahead.filter_map(|m| h.incarnation_of(*m)).any(|member| {
-        c.proxied_hosts.contains(&h.incarnations[member.0].host)
-            && h.departure_of(member).is_some_and(|i| h.entries[i].at <= at)
-    })
+    // The suspicion can lead to a view at the same instant.
+    let Some(view) = view_at(h, observer, before(at, Duration::from_nanos(1))) else {
+        return false;
+    };
+    for member in view.members.iter().filter_map(|m| h.incarnation_of(*m)) {
+        let end = h.end_of(member).map(|i| &h.entries[i]);
+        let Some(end) = end.filter(|end| end.at <= at) else { break };
+        let is_proxied = c.proxied_hosts.contains(&h.incarnations[member.0].host);
+        if is_proxied && matches!(end.event, EventKind::Died { .. }) {
+            return true;
+        }
+    }
+    false
 }
 
 /// [`Invariant::TimelyExclusion`]: once a member has seen the connection to a killed process close,
@@ -140,6 +147,23 @@ mod tests {
             }
             push_at(&mut h, at(2), Some(C), EventKind::Left { confirmed: false });
             assert_eq!(names(&check(&h, &conditions())), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_crash_of_a_proxied_coordinator_is_hidden() {
+        let crash = || EventKind::Died { power_off: false };
+        for (proxied, departed, event, expected) in [
+            (A, A, crash(), true),
+            (B, A, crash(), false),
+            (B, B, crash(), false),
+            (A, A, EventKind::Left { confirmed: true }, false),
+        ] {
+            let mut h = three_members_in_one_view();
+            let proxied_hosts = vec![h.incarnations[proxied.0].host];
+            push_at(&mut h, at(1), Some(departed), event);
+            let c = Conditions { proxied_hosts, ..conditions() };
+            assert_eq!(follows_hidden_crash(&h, &c, C, at(10)), expected);
         }
     }
 
