@@ -276,3 +276,32 @@ fn multicasts(m: &Peer) -> Vec<Multicast> {
         })
         .collect()
 }
+
+/// The successor misses the last multicasts of a leaving sequencer. Their Java author has delivered
+/// them and does not forward them again, so the sequencer must stay until they are retransmitted.
+#[test]
+#[ignore = "needs JGroups"]
+fn leaving_rust_sequencer_loses_no_message() {
+    let world = TestGroup::new("tcp");
+    let members = group(&world.with_total_order(), JOIN_ORDERS[3]);
+    let [r1, r2, j1, _] = &members[..] else { unreachable!("four members") };
+    let survivors = &members[1..];
+    j1.request("steady 1 0");
+    await_delivery(survivors, j1, LOAD);
+    r2.request("ignore R1");
+    await_delivery(&members[2..], j1, sent(j1) + 10);
+    r1.send_line("leave");
+    r2.request("ignore");
+    for m in survivors {
+        m.expect_any("^view 4 ", TIMEOUT);
+    }
+    j1.request("steady off");
+    j1.request("mcastn 1 0");
+    let count = sent(j1);
+    await_delivery(survivors, j1, count - 1);
+    for m in survivors {
+        let seqnos = multicasts(m).into_iter().map(|(_, seqno)| seqno);
+        let first_gap = seqnos.zip(0..).find(|(seqno, expected)| seqno != expected);
+        assert_eq!(first_gap, None, "the delivered and the expected seqno at {}", m.name);
+    }
+}

@@ -207,3 +207,39 @@ fn feedback_to_a_busy_sequencer_is_rarer_than_its_messages() {
     let reports = c.network().message_counter().unwrap().count("SEQUENCER UniformProgress");
     assert!((1..receptions / 3).contains(&reports), "{reports} reports for {receptions} messages");
 }
+
+/// A view with a JGroups member is not synchronous, so nothing repairs a message that a leaving
+/// sequencer has ordered for only some members. Its author would not forward it again.
+#[test]
+fn leaving_sequencer_of_a_mixed_group_loses_no_message() {
+    for seed in 0..40 {
+        let mut c = Cluster::new(Settings::new(seed, plan(false)));
+        c.form(&["A", "B", "C"]);
+        c.start_java("J");
+        c.run_for(3 * SECOND);
+        for name in ["B", "C", "J"] {
+            c.set_link("A", name, Link { loss: 0.2, ..Link::lan() });
+        }
+        let mut sent = Vec::new();
+        if seed % 2 == 0 {
+            sent.push(multicast(&mut c, "A"));
+        }
+        for n in 0..200 {
+            sent.push(multicast(&mut c, "C"));
+            sent.push(multicast(&mut c, "J"));
+            if n == 20 {
+                c.leave("A");
+            }
+            // The successor may become the sequencer while it leaves too.
+            if seed % 3 == 0 && n == 20 + seed {
+                c.leave("B");
+            }
+            c.run_for(Duration::from_millis(2));
+        }
+        c.run_for(10 * SECOND);
+        for name in ["C", "J"] {
+            assert_eq!(deliveries(&c, name).len(), sent.len(), "seed {seed}: messages at {name}");
+        }
+        assert_eq!(deliveries(&c, "C"), deliveries(&c, "J"), "seed {seed}");
+    }
+}

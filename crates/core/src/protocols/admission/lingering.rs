@@ -9,6 +9,7 @@
 
 use super::queues::{QueueKey, QueuedMessage};
 use super::{Admission, State};
+use crate::protocols::gms::is_synchronous;
 use crate::stack::query::Outstanding;
 use crate::{
     AckEvent, AppEvent, Cx, Dir, Flow, FlowEvent, MembershipEvent, Query, SendRefusal, Time,
@@ -48,14 +49,19 @@ impl Admission {
         let closed =
             |_: QueueKey, w: &QueuedMessage| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
         self.refuse_waiting(closed, cx);
+        // A sequencer has sent the multicasts of other members. Without view synchrony, the next
+        // view does not wait for them.
+        let is_sequencer = cx.ask_below(|reply| Query::Sequencer(reply)) == Some(Some(cx.local()));
+        if is_sequencer && !cx.group().view.as_deref().is_some_and(is_synchronous) {
+            self.unconfirmed_destinations.insert(None);
+        }
         if self.unconfirmed_destinations.is_empty() {
             return Flow::Pass;
         }
-        let (began, outstanding) = (cx.now, Outstanding::default());
         self.state = State::Lingering(Lingering {
-            began,
-            outstanding,
-            last_progress: began,
+            began: cx.now,
+            outstanding: Outstanding::default(),
+            last_progress: cx.now,
             confirming: false,
         });
         cx.raise(Dir::Down, MembershipEvent::Closing);
@@ -64,7 +70,7 @@ impl Admission {
         for &op in self.operations.keys() {
             cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
         }
-        cx.arm(LINGER, began);
+        cx.arm(LINGER, cx.now);
         Flow::Stop
     }
 

@@ -249,11 +249,7 @@ impl Gms {
         let Some(pending) = self.pending.as_mut() else { return };
         match pending.waiting.last_mut().filter(|b| b.src == src && b.multicast && !b.oob) {
             Some(last) => last.push(m),
-            None => {
-                let mut batch = Batch::new(src, true, false);
-                batch.push(m);
-                pending.waiting.push(batch);
-            }
+            None => pending.waiting.push(Batch::of(src, m)),
         }
     }
 }

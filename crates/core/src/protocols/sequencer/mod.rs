@@ -107,6 +107,8 @@ pub struct Sequencer {
     cost_margin: u64,
     /// Whether the layers above may be waiting for capacity.
     was_full: bool,
+    /// Whether the application has closed the channel.
+    is_leaving: bool,
     counters: Counters,
 }
 
@@ -166,9 +168,11 @@ impl Sequencer {
         self.view.as_ref().map(|v| v.coordinator())
     }
 
-    /// Returns whether `local` is the sequencer.
-    fn is_sequencer(&self, local: Uuid) -> bool {
-        self.sequencer() == Some(local)
+    /// Returns whether this member accepts forwards for ordering. Without view synchrony, a leaving
+    /// sequencer ends its stream, so that the other members can confirm all of it before the leave.
+    fn orders_forwards(&self) -> bool {
+        let has_synchrony = || self.view.as_deref().is_some_and(is_synchronous);
+        self.ordering.is_sequencer() && (!self.is_leaving || has_synchrony())
     }
 
     /// Returns whether this layer may order and forward messages: it has processed the installed
@@ -184,7 +188,7 @@ impl Sequencer {
     /// Sends queued messages until one blocks in flow control.
     fn send_queued(&mut self, cx: &mut Cx<'_>) {
         if self.in_flow_control.is_none() && self.may_send(cx.group()) {
-            let is_sequencer = self.is_sequencer(cx.local()) || cx.mutant(Mutant::EverybodyOrders);
+            let is_sequencer = self.ordering.is_sequencer() || cx.mutant(Mutant::EverybodyOrders);
             match is_sequencer {
                 true => self.order_waiting(cx),
                 false => self.forward_waiting(cx),
@@ -304,7 +308,7 @@ impl Sequencer {
         }
         self.deliver_buffered(cx);
         self.drop_held_and_delivered(cx);
-        if next == local {
+        if self.orders_forwards() {
             self.ordering.order_held();
         }
         self.schedule_send_queued(cx);
@@ -401,6 +405,7 @@ impl Protocol for Sequencer {
         self.forget_blocked(cx);
         self.uniform = UniformDelivery::new(self.config.uniform);
         self.view = None;
+        self.is_leaving = false;
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -435,6 +440,9 @@ impl Protocol for Sequencer {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.install(view, cx);
                 return Flow::Stop;
+            }
+            (_, Event::Membership(MembershipEvent::Closing | MembershipEvent::Disconnect)) => {
+                self.is_leaving = true;
             }
             // A joiner skips a fragmented message that began before its first view. The other
             // members hold that message until the joiner has reported a position beyond it.

@@ -31,7 +31,7 @@ pub(super) struct OrderingQueue {
     /// At the sequencer: the messages to multicast, in order.
     queue: VecDeque<QueueEntry>,
     is_sequencer: bool,
-    /// At other members: the forwards that arrived before their view.
+    /// The forwards that arrived before their view, or at a sequencer that has ended its stream.
     held: VecDeque<Forwarded>,
     /// The members whose forwarding has restarted, or must restart.
     restarts: VecMap<Uuid, Restart>,
@@ -142,8 +142,7 @@ impl OrderingQueue {
 
     /// Queues the forwards that arrived before the view.
     pub(super) fn order_held(&mut self) {
-        let held = core::mem::take(&mut self.held);
-        self.queue.extend(held.into_iter().map(QueueEntry::Forwarded));
+        self.queue.extend(core::mem::take(&mut self.held).into_iter().map(QueueEntry::Forwarded));
     }
 
     /// Stops ordering, and holds the queued forwards.
@@ -271,7 +270,7 @@ impl Sequencer {
         if !f.is_current(&self.ordering.restarts) {
             self.counters.outdated += 1;
             f.return_credit(cx);
-        } else if self.is_sequencer(cx.local()) {
+        } else if self.orders_forwards() {
             self.ordering.queue.push_back(QueueEntry::Forwarded(f));
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);

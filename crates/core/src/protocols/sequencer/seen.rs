@@ -47,12 +47,10 @@ impl DeliveredSeqnos {
         if seqno > seqnos.highest {
             return false;
         }
-        match seqnos.last.is_empty() {
-            true => true,
-            false => usize::try_from(seqnos.highest.wrapping_sub(seqno))
-                .ok()
-                .and_then(|back| seqnos.last.get(back).copied())
-                .unwrap_or(seqnos.last.len() >= self.window),
+        let back = usize::try_from(seqnos.highest.wrapping_sub(seqno)).unwrap_or(usize::MAX);
+        match seqnos.last.get(back) {
+            Some(&was_delivered) => was_delivered,
+            None => seqnos.last.is_empty() || seqnos.last.len() >= self.window,
         }
     }
 
@@ -115,10 +113,8 @@ impl DeliveredSeqnos {
                 self.former.push_back(*m);
             }
         }
-        while self.former.len() > MAX_FORMER {
-            if let Some(m) = self.former.pop_front() {
-                self.senders.remove(&m);
-            }
+        for m in self.former.drain(..self.former.len().saturating_sub(MAX_FORMER)) {
+            self.senders.remove(&m);
         }
     }
 }

@@ -69,11 +69,10 @@ impl ReliableMulticast {
         if self.send_state.window.low() != last {
             streams.insert(local, up_to(last, local));
         }
-        if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
-            && let Some(id) = &sequencer
-            && let Some(sender) = self.senders.get(id)
+        if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply)).flatten()
+            && let Some(sender) = self.senders.get(&sequencer)
         {
-            streams.insert(*id, up_to(sender.window.delivered(), *id));
+            streams.insert(sequencer, up_to(sender.window.delivered(), sequencer));
         }
         LeaveAck(streams)
     }
