@@ -500,10 +500,7 @@ impl Links {
         self.conns.insert(new.conn, peer);
         let resend_buffer = match self.peers.remove(&peer).map(|p| p.state) {
             Some(State::Active { link, standby }) => {
-                debug_assert!(
-                    standby.is_none(),
-                    "the standby connection must be removed before it is adopted"
-                );
+                debug_assert!(standby.is_none(), "a standby is removed before it is adopted");
                 self.remove_conn(link.conn);
                 out.counters.rejected += 1;
                 out.link(now, peer, "replaced");

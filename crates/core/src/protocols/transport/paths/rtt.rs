@@ -13,6 +13,9 @@ const MIN_QUEUE_DELAY: Duration = Duration::from_millis(1);
 /// The most by which one sample may exceed twice the average. A longer one measures a pause of the
 /// peer rather than the network.
 const MAX_JUMP: Duration = Duration::from_millis(500);
+/// The most by which the average may exceed eight times a sample. A longer average has measured a
+/// pause, or a queue that no longer exists.
+const MAX_DROP: Duration = Duration::from_millis(200);
 /// The ratio of the mean delay that uniform jitter adds to [`Estimate::noise`], rounded up.
 const JITTER_PER_NOISE: u32 = 5;
 
@@ -34,11 +37,13 @@ struct Estimate {
 
 impl RttEstimator {
     pub(super) fn update(&mut self, sample: Duration) {
-        let Some(e) = &mut self.0 else {
+        // The average would need dozens of samples to forget a pause, so the estimate starts again.
+        let Some(e) = self.0.as_mut().filter(|e| e.smoothed <= sample * 8 + MAX_DROP) else {
+            let min = self.0.map_or(sample, |e| e.min.min(sample));
             // The first sample can measure a pause too, and would then stall the pacer.
             let smoothed = sample.min(MAX_JUMP);
             let (variation, noise, recent) = (smoothed / 2, Duration::ZERO, [smoothed; 2]);
-            self.0 = Some(Estimate { min: sample, smoothed, variation, noise, recent });
+            self.0 = Some(Estimate { min, smoothed, variation, noise, recent });
             return;
         };
         let sample = sample.min(e.smoothed * 2 + MAX_JUMP);
@@ -101,6 +106,19 @@ mod tests {
         rtt.update(Duration::from_secs(12));
         assert_eq!(rtt.min(), Some(MAX_JUMP));
         assert!(rtt.probe_timeout() < Duration::from_secs(2));
+    }
+
+    #[test]
+    fn first_sample_after_a_pause_restores_the_estimate() {
+        let mut rtt = RttEstimator::default();
+        rtt.update(Duration::from_millis(1));
+        // The peer answers the probes of its pause all at once.
+        for age in [8000, 7990, 7970, 7930, 7850, 7700, 7400, 6800, 5800, 4800, 3800] {
+            rtt.update(Duration::from_millis(age));
+        }
+        rtt.update(Duration::from_millis(2));
+        assert!(rtt.probe_timeout() < Duration::from_millis(20));
+        assert_eq!(rtt.min(), Some(Duration::from_millis(1)));
     }
 
     #[test]
