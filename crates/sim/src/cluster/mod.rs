@@ -243,7 +243,7 @@ pub struct Cluster {
     /// The bytes of all datagrams sent. A multicast counts once.
     wire_bytes: u64,
     /// The number of messages that the path MTU or a full queue has dropped. The socket
-    /// buffer of a running process counts as a queue.
+    /// buffer of a running process counts as a queue. After convergence, half-open connections count too.
     dropped_by_path: u64,
     /// Padding added to every state, in bytes.
     padding: usize,
@@ -338,7 +338,7 @@ impl Cluster {
     }
 
     /// Returns the number of messages that the path MTU or a full queue has dropped. The socket
-    /// buffer of a running process counts as a queue.
+    /// buffer of a running process counts as a queue. After convergence, half-open connections count too.
     #[must_use]
     pub fn dropped_by_path(&self) -> u64 {
         self.dropped_by_path

@@ -11,7 +11,7 @@ use super::member::{Consumption, Unread};
 use super::objects::is_object_op;
 use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
-use crate::history::{EventKind, MessageId};
+use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
@@ -199,6 +199,13 @@ impl Cluster {
                         let length = bytes.len().min(LENGTH_PREFIX);
                         self.check_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
                         self.count_packet(&bytes.slice(length..));
+                        // A connection that a partition has broken loses data when it is next used.
+                        // Looking up the phase indexes the whole history, so it comes last.
+                        if self.streams.is_half_open(incarnation, *conn)
+                            && self.history.phase(Phase::Converged).is_some()
+                        {
+                            self.count_path_drop(bytes.slice(length..));
+                        }
                     }
                     self.with_streams(|s, cx| s.op(host, incarnation, op, cx));
                 }

@@ -245,6 +245,15 @@ impl Streams {
         peers.map(|(peer, _)| peer).collect()
     }
 
+    /// Returns whether `conn` is open at `incarnation`, although the peer has given it up because its
+    /// data did not arrive.
+    #[must_use]
+    pub fn is_half_open(&self, incarnation: Incarnation, conn: ConnId) -> bool {
+        let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) else { return false };
+        let Some(stream) = self.streams.get(&id) else { return false };
+        stream.open_at(end).is_some() && stream.is_aborted_with_loss(end.other())
+    }
+
     /// Performs a connection operation for `incarnation`. Other operations, such as datagrams and process
     /// exit, are ignored.
     pub fn op(&mut self, host: Host, incarnation: Incarnation, op: RawOp, cx: &mut Context<'_>) {

@@ -224,6 +224,11 @@ impl Stream {
         }
     }
 
+    /// Returns whether `end` was torn down while the network held back its segments.
+    pub(super) fn is_aborted_with_loss(&self, end: End) -> bool {
+        self.at(end).has_gap
+    }
+
     /// Returns whether segments from `from` currently cannot reach the other end.
     pub(super) fn is_blocked(
         &self,

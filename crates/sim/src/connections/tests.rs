@@ -227,3 +227,18 @@ fn held_data_arrives_in_order_after_heal() {
     t.run(SECOND);
     assert_eq!(t.received(), b"one two");
 }
+
+#[test]
+fn timeout_at_one_end_leaves_the_other_half_open() {
+    let mut t = Pair::new();
+    let accepted = ConnId(RawOp::ACCEPTED);
+    t.connect();
+    t.run(SECOND);
+    t.net.block_link(A, B);
+    t.write(b"anybody there?");
+    t.run(SECOND * 50);
+    assert!(!t.streams.is_half_open(PROCESS_B, accepted));
+    t.run(SECOND * 20);
+    assert!(t.streams.is_half_open(PROCESS_B, accepted));
+    assert!(!t.streams.is_half_open(PROCESS_A, CONN));
+}

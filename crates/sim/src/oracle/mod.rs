@@ -89,7 +89,7 @@ pub struct Conditions {
     pub frag_size: u64,
     /// Whether the fragment size follows the path MTU, and so varies during the run.
     pub path_fragments: bool,
-    /// The number of messages that full queues or a small path MTU have dropped.
+    /// The number of messages that full queues, a small path MTU or half-open connections have dropped.
     pub dropped_by_path: u64,
     /// The maximum number of nodes that run at the same time.
     pub members: u64,
