@@ -8,7 +8,7 @@ use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;
 use crate::types::send;
 use crate::wire::{Body, Payloads, ProtId, RunDest, seqno_header};
-use crate::{Batch, Consumed, Message, Ordered, Pool, Receipt, Uuid, wire};
+use crate::{Batch, Consumed, Message, Ordered, Pool, Priority, Receipt, Uuid, wire};
 use alloc::boxed::Box;
 
 use bytes::Bytes;
@@ -241,6 +241,7 @@ impl MessageRun {
                 Message { receipt, serial, ..message_of(payload, order == Order::Wrapped).into() };
             m.dest = dest.map(|dest| dest.member.into());
             if let Some((id, first)) = numbers {
+                m.priority = Priority::Data;
                 let number = first.wrapping_add(i as i64);
                 match order {
                     Order::By { sequencer: by, sender_seqno } => {

@@ -77,11 +77,7 @@ impl Content {
             Content::Messages(messages) => return messages,
             Content::Run(start, payloads) => (start, payloads),
         };
-        let mut batch = MessageRun::of_packet(&start, payloads).into_batch();
-        for m in batch.messages_mut() {
-            m.priority = Priority::Data;
-        }
-        batch.take_all()
+        MessageRun::of_packet(&start, payloads).into_batch().take_all()
     }
 }
 
