@@ -324,7 +324,9 @@ impl Sequencer {
                     // for this slot.
                     let Some(m) = self.own_messages.broadcast_next() else { continue };
                     self.counters.broadcast += 1;
-                    if !budget.admits(m.length(), cx) {
+                    // Unless the body is bytes, fragments carry the encoding of the whole message.
+                    let encoding = if m.body.as_bytes().is_some() { 0 } else { m.encoded_len() };
+                    if !budget.admits(m.length().max(encoding), cx) {
                         self.send_blocked(m, Origin::OwnMessages, cx);
                         break;
                     }
