@@ -217,8 +217,9 @@ fn no_resurrection(
         // A member that died before the JOIN response arrived may first appear in a view after its
         // death. That is not a return, so look for the exclusion only after its first appearance.
         let Some(first) = views.iter().position(|(_, v)| v.contains(departed)) else { continue };
-        let was_installed =
-            |id| h.entries_of(incarnation).any(|(i, f)| i < end && installs_in_layer(&f.event, id));
+        // A view that existed before the departure has excluded a live member, which may merge
+        // back. It does not matter how late `incarnation` installs that view.
+        let was_installed = |id| h.entries[..end].iter().any(|f| installs_in_layer(&f.event, id));
         let after =
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
@@ -348,6 +349,17 @@ mod tests {
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, A, 5, A, &[A, B, C]);
         assert_eq!(found(&h), [Invariant::NoResurrection]);
+    }
+
+    #[test]
+    fn late_installation_of_an_earlier_exclusion_allows_a_return() {
+        let mut h = three_members_in_one_view();
+        let exclusion = view(4, A, &[A, B]).id;
+        push(&mut h, A, EventKind::Trace(Trace::ViewReachedLayer { layer: 9, view: exclusion }));
+        push(&mut h, C, EventKind::Died { power_off: false });
+        install(&mut h, B, 4, A, &[A, B]);
+        install(&mut h, B, 5, A, &[A, B, C]);
+        assert!(!found(&h).contains(&Invariant::NoResurrection));
     }
 
     #[test]
