@@ -200,9 +200,9 @@ impl Cluster {
                         self.check_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
                         self.count_packet(&bytes.slice(length..));
                         // A connection that a partition has broken loses data when it is next used.
-                        // Looking up the phase indexes the whole history, so it comes last.
                         if self.streams.is_half_open(incarnation, *conn)
                             && self.history.phase(Phase::Converged).is_some()
+                            && self.history.phase(Phase::End).is_none()
                         {
                             self.count_path_drop(bytes.slice(length..));
                         }

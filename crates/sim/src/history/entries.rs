@@ -10,7 +10,8 @@ use std::sync::OnceLock;
 /// A list of entries in chronological order.
 ///
 /// Oracles look up a member's views once per message or RPC, so scanning the list would be
-/// quadratic. The index is built on first use and discarded by any mutable access.
+/// quadratic. The index is built on first use, extended by [`Self::push`], and discarded by any
+/// other mutable access.
 #[derive(Clone, Debug, Default)]
 pub struct HistoryEntries {
     list: Vec<HistoryEntry>,
@@ -32,7 +33,43 @@ struct Index {
     repairs: Vec<usize>,
 }
 
+impl Index {
+    /// Adds the entry at history index `i`, which must follow all indexed entries.
+    fn insert(&mut self, i: usize, entry: &HistoryEntry) {
+        match entry.event {
+            EventKind::Phase(phase) => self.phases.push((phase, i)),
+            EventKind::Died { .. }
+            | EventKind::Paused(_)
+            | EventKind::Slowed(_)
+            | EventKind::ProxyDown(..)
+            | EventKind::Partitioned(_)
+            | EventKind::Network(_) => self.faults.push(i),
+            EventKind::StateFetchStarted(..)
+            | EventKind::StateApplied(_)
+            | EventKind::StateFetched(..)
+            | EventKind::Trace(Trace::MissingFromState { .. }) => self.transfers.push(i),
+            EventKind::Trace(Trace::TailRepair { .. } | Trace::NotSynchronous { .. }) => {
+                self.repairs.push(i)
+            }
+            _ => {}
+        }
+        let Some(incarnation) = entry.incarnation else { return };
+        self.all.entry(incarnation).or_default().push(i);
+        if is_lifecycle(&entry.event) {
+            self.lifecycle.entry(incarnation).or_default().push(i);
+        }
+    }
+}
+
 impl HistoryEntries {
+    /// Appends `entry`, and keeps the index.
+    pub fn push(&mut self, entry: HistoryEntry) {
+        if let Some(index) = self.index.get_mut() {
+            index.insert(self.list.len(), &entry);
+        }
+        self.list.push(entry);
+    }
+
     /// Returns the history entries of one incarnation, with their history indices.
     pub(super) fn of(
         &self,
@@ -81,28 +118,7 @@ impl HistoryEntries {
         self.index.get_or_init(|| {
             let mut index = Index::default();
             for (i, entry) in self.list.iter().enumerate() {
-                match entry.event {
-                    EventKind::Phase(phase) => index.phases.push((phase, i)),
-                    EventKind::Died { .. }
-                    | EventKind::Paused(_)
-                    | EventKind::Slowed(_)
-                    | EventKind::ProxyDown(..)
-                    | EventKind::Partitioned(_)
-                    | EventKind::Network(_) => index.faults.push(i),
-                    EventKind::StateFetchStarted(..)
-                    | EventKind::StateApplied(_)
-                    | EventKind::StateFetched(..)
-                    | EventKind::Trace(Trace::MissingFromState { .. }) => index.transfers.push(i),
-                    EventKind::Trace(Trace::TailRepair { .. } | Trace::NotSynchronous { .. }) => {
-                        index.repairs.push(i)
-                    }
-                    _ => {}
-                }
-                let Some(incarnation) = entry.incarnation else { continue };
-                index.all.entry(incarnation).or_default().push(i);
-                if is_lifecycle(&entry.event) {
-                    index.lifecycle.entry(incarnation).or_default().push(i);
-                }
+                index.insert(i, entry);
             }
             index
         })

@@ -168,6 +168,16 @@ mod tests {
     }
 
     #[test]
+    fn crash_of_a_proxied_successor_is_hidden_once_the_coordinator_has_departed() {
+        let mut h = three_members_in_one_view();
+        let c = Conditions { proxied_hosts: vec![h.incarnations[B.0].host], ..conditions() };
+        push_at(&mut h, at(1), Some(B), EventKind::Died { power_off: false });
+        assert!(!follows_hidden_crash(&h, &c, C, at(10)));
+        push_at(&mut h, at(2), Some(A), EventKind::Died { power_off: false });
+        assert!(follows_hidden_crash(&h, &c, C, at(10)));
+    }
+
+    #[test]
     fn suspicion_lost_with_its_accuser_violates_timely_exclusion() {
         let silence = Evidence::Silence(Duration::from_secs(8));
         for (why, expected) in
