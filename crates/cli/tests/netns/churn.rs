@@ -19,8 +19,9 @@ const CONCURRENT: usize = 4;
 const KILL_EVERY: usize = 25;
 /// The time in which members close the connections to departed ones, and stop retransmitting to them.
 const SETTLE_TIME: Duration = Duration::from_secs(70);
-/// The time over which idle traffic is counted. It spans several rounds of MERGE3.
-const IDLE_TIME: Duration = Duration::from_secs(60);
+/// The time over which idle traffic is counted. MERGE3 starts a round every 15 to 45 s at random,
+/// and two more rounds must not look like growth.
+const IDLE_TIME: Duration = Duration::from_secs(180);
 const MAX_CHURN_TIME: Duration = Duration::from_secs(900);
 
 /// The quantities that [`measure`] returns.
