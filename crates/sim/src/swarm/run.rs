@@ -461,6 +461,7 @@ impl Run {
     /// for the results and samples the nodes for the oracles.
     fn final_round(&mut self, c: &Configuration) {
         const MULTICASTS: usize = 10;
+        const MAX_UNICAST_CALLEES: usize = 20;
         if c.link.bandwidth.is_some() {
             // The round would take the sequencer's bandwidth from sends whose time is still measured.
             self.cluster.run_until(Duration::from_secs(60), |c| !has_unforwarded_messages(c));
@@ -468,8 +469,8 @@ impl Run {
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
         if c.run_spec.calls {
-            self.call_all(&names, RpcBehaviour::Respond);
-            self.call_all(&names, RpcBehaviour::Nest(max_nesting(names.len()).min(2)));
+            self.call_from_all(&names, None, RpcBehaviour::Respond);
+            self.call_from_all(&names, None, RpcBehaviour::Nest(max_nesting(names.len()).min(2)));
         }
         if let Some(last) = names.last().filter(|_| c.run_spec.states && !c.run_spec.maps) {
             // No faults remain, so the transfer must succeed despite the concurrent sends.
@@ -525,7 +526,10 @@ impl Run {
         self.cluster.run_for(Duration::from_secs(transmission.max(2 + 2 * further_queues)));
         if c.run_spec.calls {
             // These RPCs meet no backpressure, so their response times are checked too.
-            self.call_all(&names, RpcBehaviour::Respond);
+            self.call_from_all(&names, None, RpcBehaviour::Respond);
+            for callee in names.iter().take(MAX_UNICAST_CALLEES) {
+                self.call_from_all(&names, Some(callee), RpcBehaviour::Respond);
+            }
         }
         self.cluster.run_for(Duration::from_secs(3));
         self.cluster.note(EventKind::Phase(Phase::AtRest));
@@ -533,10 +537,12 @@ impl Run {
         self.cluster.sample_quiescent();
     }
 
-    /// Makes every member issue an RPC to all members. No faults remain, so all must succeed.
-    fn call_all(&mut self, names: &[String], behaviour: RpcBehaviour) {
+    /// Makes every member issue an RPC to `callee`, or else to all members. No faults remain, so
+    /// all must succeed.
+    fn call_from_all(&mut self, names: &[String], callee: Option<&str>, behaviour: RpcBehaviour) {
         let within = Duration::from_secs(60);
-        let call = OutgoingRpc { to: None, wait: Wait::All, within, size: 0, behaviour };
+        let to = callee.map(|name| vec![name.to_owned()]);
+        let call = OutgoingRpc { to, wait: Wait::All, within, size: 0, behaviour };
         for from in names {
             let _ = self.cluster.start_rpc(from, &call);
         }
