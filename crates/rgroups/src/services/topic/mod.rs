@@ -34,6 +34,7 @@
 //! - JGroups members would mistake topic messages for their application's, so publishing fails while
 //!   the view contains one. A JGroups member that joins while a message is queued can receive it.
 
+mod extents;
 mod frame_buffer;
 mod state;
 mod subscription;

@@ -2,8 +2,8 @@
 //!
 //! The requester is already subscribed. It waits until every member has been delivered all earlier
 //! multicasts, so a provider's inbox holds every message that the requester has missed. Its request
-//! then queues behind those messages. The response lists, for each publisher, the range of messages
-//! that the state contains, and the requester skips up to its end.
+//! then queues behind those messages. The response lists, for each publisher, the ranges of messages
+//! that the state contains, and the requester skips up to the end of the last one.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,6 +18,7 @@ use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::extents::{Extent, Extents};
 use super::{Gap, Subscription, TopicError};
 use crate::codec::{self, Cbor, Codec};
 use crate::driver::Service;
@@ -36,17 +37,6 @@ const MAX_PUBLISHERS: usize = 8192;
 /// The size of a publisher's UUID and extent in a response, in bytes.
 const EXTENT_LEN: usize = 32;
 
-/// The messages of one publisher that a state contains, by their [position](Reader::position).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Extent {
-    /// The state contains every message from here to `last`, and may lack earlier ones. After a gap,
-    /// this exceeds `last`.
-    first: i64,
-    last: i64,
-}
-
-type Extents = BTreeMap<Uuid, Extent>;
-
 /// How a message relates to the fetched state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inclusion {
@@ -63,11 +53,11 @@ pub(super) enum Inclusion {
 /// The messages that the application's state contains.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The extent of each publisher, and the value of `reads` when it last grew.
-    applied: BTreeMap<Uuid, (Extent, u64)>,
+    /// The extents of each publisher, and the value of `reads` when they last grew.
+    applied: BTreeMap<Uuid, (Extents, u64)>,
     reads: u64,
     /// The extents of a fetched state that the stream has not passed yet.
-    fetched: Extents,
+    fetched: BTreeMap<Uuid, Extents>,
     /// The position of each publisher below which missing messages have been reported. It outlives a
     /// fetch, so that an application that fetches after each gap makes progress.
     reported: BTreeMap<Uuid, i64>,
@@ -78,23 +68,21 @@ impl Progress {
     pub(super) fn advance(&mut self, reader: &Reader) -> Inclusion {
         let Some(position) = reader.position() else { return Inclusion::Later };
         let publisher = reader.sender().0;
-        if let Some(&Extent { first, last }) = self.fetched.get(&publisher) {
-            if position < first && position <= last {
+        if let Some(extents) = self.fetched.get(&publisher) {
+            if let Some(&Extent { first, .. }) = extents.iter().find(|next| position <= next.last) {
+                if position >= first {
+                    return Inclusion::Included;
+                }
                 let is_reported = self.reported.insert(publisher, first) == Some(first);
                 return Inclusion::Missing { is_reported };
-            }
-            if position <= last {
-                return Inclusion::Included;
             }
             self.fetched.remove(&publisher);
         }
         self.reads += 1;
         let only = Extent { first: position, last: position };
-        let (extent, read) = self.applied.entry(publisher).or_insert((only, 0));
-        if extent.first > extent.last {
-            extent.first = position;
-        }
-        extent.last = position;
+        let (extents, read) =
+            self.applied.entry(publisher).or_insert_with(|| (Extents::new(only), 0));
+        extents.extend_to(position);
         *read = self.reads;
         if self.applied.len() > MAX_PUBLISHERS
             && let Some((&oldest, _)) = self.applied.iter().min_by_key(|(_, (_, read))| *read)
@@ -104,7 +92,7 @@ impl Progress {
         Inclusion::Later
     }
 
-    /// Records that the state lacks the messages that `gap` stands for.
+    /// Records that the state may lack messages at `gap`. It still contains the earlier ones.
     #[cold]
     pub(super) fn note_gap(&mut self, gap: &Gap) {
         let affected = match gap {
@@ -114,42 +102,60 @@ impl Progress {
             | Gap::MissingFromState { from }
             | Gap::Decode { from, .. } => Some(from.0),
         };
-        for (publisher, (extent, _)) in &mut self.applied {
+        for (publisher, (extents, _)) in &mut self.applied {
             if affected.is_none_or(|affected| affected == *publisher) {
-                extent.first = extent.last.saturating_add(1);
+                extents.note_gap();
             }
         }
     }
 
-    fn restart_from(&mut self, extents: Extents) {
-        self.applied = extents.iter().map(|(member, extent)| (*member, (*extent, 0))).collect();
+    /// Records that a message failed to decode. `reader` has since read `following` messages of the
+    /// same run.
+    #[cold]
+    pub(super) fn note_undecodable(&mut self, reader: &Reader, following: usize) {
+        if let Some(position) = reader.position()
+            && let Some((extents, _)) = self.applied.get_mut(&reader.sender().0)
+        {
+            extents.remove(position.wrapping_sub(following as i64));
+        }
+    }
+
+    fn restart_from(&mut self, extents: BTreeMap<Uuid, Extents>) {
+        self.applied = extents.iter().map(|(member, list)| (*member, (list.clone(), 0))).collect();
         self.reported.retain(|publisher, _| extents.contains_key(publisher));
         self.fetched = extents;
     }
 
     /// Starts the response to `request` with the current extents.
     pub(super) fn request(&self, request: SnapshotRequest) -> StateRequest {
-        let mut response = (self.applied.len() as u32).to_be_bytes().to_vec();
-        for (publisher, (extent, _)) in &self.applied {
-            response.extend(publisher.msb.to_be_bytes());
-            response.extend(publisher.lsb.to_be_bytes());
-            response.extend(extent.first.to_be_bytes());
-            response.extend(extent.last.to_be_bytes());
+        let count = self.applied.values().flat_map(|(extents, _)| extents.iter()).count();
+        let mut response = (count as u32).to_be_bytes().to_vec();
+        for (publisher, (extents, _)) in &self.applied {
+            for extent in extents.iter() {
+                response.extend(publisher.msb.to_be_bytes());
+                response.extend(publisher.lsb.to_be_bytes());
+                response.extend(extent.first.to_be_bytes());
+                response.extend(extent.last.to_be_bytes());
+            }
         }
         StateRequest(Box::new((request, response)))
     }
 }
 
 /// Removes the extents from the start of a response, which leaves the state.
-fn split_extents(response: &mut Bytes) -> Option<Extents> {
+fn split_extents(response: &mut Bytes) -> Option<BTreeMap<Uuid, Extents>> {
     let count = response.try_get_u32().ok()? as usize;
     if count > response.len() / EXTENT_LEN {
         return None;
     }
-    let mut extents = Extents::new();
+    let mut extents = BTreeMap::<Uuid, Extents>::new();
     for _ in 0..count {
         let publisher = Uuid::new(response.get_u64(), response.get_u64());
-        extents.insert(publisher, Extent { first: response.get_i64(), last: response.get_i64() });
+        let extent = Extent { first: response.get_i64(), last: response.get_i64() };
+        extents
+            .entry(publisher)
+            .and_modify(|list| list.push(extent))
+            .or_insert(Extents::new(extent));
     }
     Some(extents)
 }
@@ -384,8 +390,19 @@ mod tests {
         let whole = Bytes::from([&[0, 0, 0, 1], &words[..], b"state"].concat());
         let mut rest = whole.clone();
         let extent = Extent { first: 4, last: 9 };
-        assert_eq!(split_extents(&mut rest), Some([(Uuid::new(1, 2), extent)].into()));
+        assert_eq!(
+            split_extents(&mut rest),
+            Some([(Uuid::new(1, 2), Extents::new(extent))].into())
+        );
         assert_eq!(rest, "state");
         assert!((0..36).all(|length| split_extents(&mut whole.slice(..length)).is_none()));
+    }
+
+    #[test]
+    fn response_repeats_a_publisher_for_each_extent() {
+        let words = [1u64, 2, 4, 9, 1, 2, 20, 21].map(u64::to_be_bytes).concat();
+        let extents = split_extents(&mut [&[0, 0, 0, 2], &words[..]].concat().into()).unwrap();
+        let expected = [Extent { first: 4, last: 9 }, Extent { first: 20, last: 21 }];
+        assert!(extents[&Uuid::new(1, 2)].iter().eq(&expected));
     }
 }

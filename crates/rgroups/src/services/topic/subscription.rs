@@ -150,11 +150,11 @@ impl<T, C: Decoder<T>> Subscription<T, C> {
         let before = items.len();
         items.extend(payloads.map(|payload| decode::<T, C>(source, payload)));
         self.progress.advance(&self.reader);
-        if let Some(Item::Gap(gap)) =
-            items[before..].iter().find(|item| matches!(item, Item::Gap(_)))
-        {
-            self.reader.fail_last();
-            self.progress.note_gap(gap);
+        for (index, item) in items.iter().enumerate().skip(before) {
+            if let Item::Gap(_) = item {
+                self.reader.fail_last();
+                self.progress.note_undecodable(&self.reader, items.len() - index - 1);
+            }
         }
     }
 
@@ -187,9 +187,9 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
                     _ => Bytes::new(),
                 };
                 let item = decode::<T, C>(reader.sender(), payload);
-                if let Item::Gap(gap) = &item {
+                if let Item::Gap(_) = &item {
                     reader.skip(Disposition::Failed);
-                    progress.note_gap(gap);
+                    progress.note_undecodable(reader, 0);
                 }
                 return Some(item);
             }

@@ -200,6 +200,19 @@ impl History {
             .any(|(at, gap)| *at > start && *gap == Gap::MemberLost { member })
     }
 
+    /// Returns whether the state of `reader` lacks a message of `publisher` and has a later one.
+    /// Limit: incomplete state provider.
+    pub(super) fn state_has_hole(&self, reader: usize, publisher: Address) -> bool {
+        let reader = &self.readers[reader];
+        let (included, missing): (Vec<_>, Vec<_>) = self
+            .messages
+            .iter()
+            .filter(|message| message.route == reader.route)
+            .filter(|message| self.is_listed(message.sender, &[publisher]))
+            .partition(|message| reader.has_in_state(message.id));
+        missing.iter().any(|message| included.iter().any(|later| message.precedes(later)))
+    }
+
     pub(super) fn print(&self) {
         for (index, member) in self.members.iter().enumerate() {
             println!("M{index}: {member:?}");

@@ -197,6 +197,10 @@ impl Subscriber {
             Gap::Separated => ("gap: separated", app.is_after_fault()),
             Gap::MemberLost { .. } => ("gap: member lost", app.is_after_fault()),
             Gap::Dropped { .. } => ("gap: dropped", app.is_after_fault()),
+            Gap::MissingFromState { from } => {
+                let has_hole = app.shared().history.state_has_hole(self.worker.reader, from);
+                ("gap: missing from state", has_hole && app.is_after_fault())
+            }
             _ => ("gap: other", false),
         };
         app.count(situation);

@@ -254,15 +254,7 @@ fn messages_that_can_no_longer_follow_the_state_are_a_gap_and_fail() {
             }
             topic.publish(&10).await.unwrap();
             sleep(secs(1)).await;
-            tokio::spawn(async move {
-                while let Some(item) = provider.next().await {
-                    match item {
-                        Item::Message(message) => state.push(message.value),
-                        Item::StateRequest(request) => request.respond(&state),
-                        Item::Gap(_) => {}
-                    }
-                }
-            });
+            spawn_collector(provider, state, 1);
 
             let state = requester.fetch_state::<Vec<u8>>(secs(5)).await.unwrap().unwrap();
             assert!(state.contains(&10) && !state.contains(&5), "{state:?}");
@@ -275,6 +267,80 @@ fn messages_that_can_no_longer_follow_the_state_are_a_gap_and_fail() {
             assert_eq!(value(requester.next().await), Ok(12));
             requester.ack();
             assert!(a.flush(Some(secs(5))).await.unwrap().failed.contains(&b.address()));
+        });
+    }
+}
+
+/// Appends the messages of `provider` to `state` and provides it. Ignores gaps.
+fn spawn_collector(mut provider: Subscription<u8>, mut state: Vec<u8>, batch_size: usize) {
+    tokio::spawn(async move {
+        let mut items = Vec::new();
+        while provider.next_batch(&mut items, batch_size).await > 0 {
+            for item in items.drain(..) {
+                match item {
+                    Item::Message(message) => state.push(message.value),
+                    Item::StateRequest(request) => request.respond(&state),
+                    Item::Gap(_) => {}
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn merge_does_not_remove_earlier_messages_from_the_state() {
+    simulate(async |net| {
+        let (hosts, [a, b, c]) = start(&net, |builder| builder).await;
+        let topic = a.topic::<u8>("t");
+        let mut provider = topic.subscribe();
+        assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
+        spawn_collector(provider, Vec::new(), 1);
+        let mut requester = b.topic::<u8>("t").subscribe();
+
+        topic.publish(&0).await.unwrap();
+        c.topic::<u8>("t").publish(&1).await.unwrap();
+        sleep(secs(1)).await;
+        net.partition(&hosts[..2], [&hosts[2]]);
+        until(|| size(&a) == 2 && size(&c) == 1).await;
+        topic.publish(&2).await.unwrap();
+        net.heal();
+        until(|| [&a, &b, &c].map(size) == [3; 3]).await;
+        topic.publish(&3).await.unwrap();
+
+        let state = requester.fetch_state::<Vec<u8>>(secs(5)).await.unwrap();
+        assert_eq!(state, Some(vec![0, 1, 2, 3]));
+        topic.publish(&4).await.unwrap();
+        for item in [Err(Gap::MemberLost { member: c.address() }), Err(Gap::Separated), Ok(4)] {
+            assert_eq!(value(requester.next().await), item);
+        }
+        requester.ack();
+        assert_eq!(a.flush(Some(secs(5))).await.unwrap().failed, []);
+    });
+}
+
+#[test]
+fn state_lacks_exactly_the_messages_that_its_provider_failed_to_decode() {
+    for batch_size in [1, 100] {
+        simulate(async |net| {
+            let [a, b] = pair(&net, |builder| builder).await;
+            let mut provider = a.topic::<u8>("t").subscribe();
+            assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
+            let topic = b.topic::<u16>("t");
+            let mut requester = topic.subscribe();
+            for number in [0, 1, 300, 301, 2, 302, 3, 303] {
+                topic.publish(&number).await.unwrap();
+            }
+            sleep(secs(1)).await;
+            spawn_collector(provider, Vec::new(), batch_size);
+
+            let state = requester.fetch_state::<Vec<u16>>(secs(5)).await.unwrap();
+            assert_eq!(state, Some(vec![0, 1, 2, 3]));
+            topic.publish(&4).await.unwrap();
+            for _ in 0..3 {
+                let gap = Gap::MissingFromState { from: b.address() };
+                assert_eq!(value(requester.next().await), Err(gap));
+            }
+            assert_eq!(value(requester.next().await), Ok(4));
         });
     }
 }
