@@ -612,6 +612,7 @@ impl Member {
             }
             AppEvent::Blocked { by, since, .. } => self.blocked(now, by, None, since),
             AppEvent::Dropped { from } => {
+                self.router.early_gaps.record(from, self.node.stack());
                 self.shared.routes.report_gap(&Gap::Dropped { from: Address(from) })
             }
             AppEvent::Rejoining { reason } => {
@@ -737,6 +738,7 @@ impl Member {
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
         self.backpressure.install(now, v);
+        self.router.early_gaps.install(v);
         self.max.clear();
         self.dirty_queues.push(QueueId::Multicast);
 

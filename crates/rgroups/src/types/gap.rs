@@ -33,7 +33,7 @@ pub enum Gap {
     /// this member was not in its view (NAKACK4). It may have been for this subscription.
     #[error("a message of {} may be missing: a protocol layer dropped it", Named(*from))]
     Dropped {
-        /// Its sender.
+        /// Its sender, or the sequencer that relayed it.
         from: Address,
     },
     /// The [fetched state](crate::topic::Subscription::fetch_state) may lack messages that this

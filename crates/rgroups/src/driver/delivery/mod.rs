@@ -5,6 +5,7 @@
 //! takes it from there, and holds a [claim](receipt) on it until the application has finished with
 //! it. Only then does the stack return its credit and acknowledge it.
 
+mod early_gaps;
 mod inbox;
 mod item;
 mod reader;

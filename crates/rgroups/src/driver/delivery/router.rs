@@ -1,5 +1,6 @@
 //! Passes delivered messages to the inboxes of their routes.
 
+use super::early_gaps::EarlyGaps;
 use super::item::{Item, singles};
 use super::receipt::Share;
 use crate::Address;
@@ -41,6 +42,7 @@ pub(crate) struct Router {
     pub(crate) released: Vec<Consumed>,
     /// The control messages of this turn, with their senders.
     pub(crate) controls: Vec<(Uuid, RouteControl)>,
+    pub(crate) early_gaps: EarlyGaps,
     /// Whether receive buffers have held messages of named routes.
     has_named_routes: bool,
     /// The route of the batch that is being delivered, and the readers to wake for it.
@@ -59,6 +61,7 @@ impl Router {
             events: Vec::new(),
             released: Vec::new(),
             controls: Vec::new(),
+            early_gaps: EarlyGaps::default(),
             has_named_routes: false,
             key: Vec::new(),
             wakers: Vec::new(),
@@ -73,6 +76,33 @@ impl Router {
 
     #[inline]
     pub(crate) fn deliver(&mut self, batch: MessageBatch, stats: &mut Stats) {
+        if self.early_gaps.may_affect(&batch) {
+            self.split_at_gaps(batch.into_list(), stats);
+        } else {
+            self.deliver_contiguous(batch, stats);
+        }
+    }
+
+    #[cold]
+    fn split_at_gaps(&mut self, list: MessageList, stats: &mut Stats) {
+        let MessageList { from, multicast, messages } = list;
+        let mut rest = messages.into_iter().peekable();
+        let mut part = Vec::new();
+        while let Some(message) = rest.next() {
+            let gaps = self.early_gaps.gaps_after(from, &message, rest.peek());
+            part.push(message);
+            if !gaps.is_empty() || rest.peek().is_none() {
+                let list = MessageList { from, multicast, messages: std::mem::take(&mut part) };
+                self.deliver_contiguous(MessageBatch::List(list), stats);
+            }
+            for gap in &gaps {
+                self.shared.routes.report_gap(gap);
+            }
+        }
+    }
+
+    #[inline]
+    fn deliver_contiguous(&mut self, batch: MessageBatch, stats: &mut Stats) {
         let from = batch.sender();
         let is_routed = match &batch {
             MessageBatch::Run(run) => {

@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::extents::{Extent, Extents};
-use super::{Gap, Subscription, TopicError};
+use super::{Subscription, TopicError};
 use crate::codec::{self, Cbor, Codec};
 use crate::driver::Service;
 use crate::driver::delivery::{Inbox, Item, Reader, SnapshotRequest, SnapshotRole};
@@ -92,20 +92,11 @@ impl Progress {
         Inclusion::Later
     }
 
-    /// Records that the state may lack messages at `gap`. It still contains the earlier ones.
+    /// Records a gap. It affects all publishers, since the member that it names may be a sequencer.
     #[cold]
-    pub(super) fn note_gap(&mut self, gap: &Gap) {
-        let affected = match gap {
-            Gap::Separated | Gap::Overflow { .. } => None,
-            Gap::MemberLost { member: from }
-            | Gap::Dropped { from }
-            | Gap::MissingFromState { from }
-            | Gap::Decode { from, .. } => Some(from.0),
-        };
-        for (publisher, (extents, _)) in &mut self.applied {
-            if affected.is_none_or(|affected| affected == *publisher) {
-                extents.note_gap();
-            }
+    pub(super) fn note_gap(&mut self) {
+        for (extents, _) in self.applied.values_mut() {
+            extents.note_gap();
         }
     }
 
@@ -224,7 +215,8 @@ impl Drop for RoleAfterFetch {
 impl<T, C> Subscription<T, C> {
     /// Fetches the state that another member has built from this topic. Afterwards, the stream
     /// yields exactly the messages that the state lacks. If the provider has missed messages and has
-    /// later ones of their publisher, the stream yields [`Gap::MissingFromState`] in their place.
+    /// later ones of their publisher, the stream yields
+    /// [`Gap::MissingFromState`](super::Gap::MissingFromState) in their place.
     ///
     /// The members are asked in view order; the next one also after a quarter of `timeout` without a
     /// response. Returns `None` if none has a state, as for the first

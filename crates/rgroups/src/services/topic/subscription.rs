@@ -198,7 +198,7 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
             }
             Delivery::Other(item) => {
                 if let Some(gap) = item.into_gap() {
-                    progress.note_gap(&gap);
+                    progress.note_gap();
                     return Some(Item::Gap(gap));
                 }
             }

@@ -184,3 +184,41 @@ fn message_that_a_layer_drops_is_a_gap_and_returns_its_credit() {
         }
     });
 }
+
+#[test]
+fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
+    let stacks = [
+        Config::udp(),
+        Config::udp().with_total_order().unwrap(),
+        Config::udp().with_uniform_order().unwrap(),
+    ];
+    for (config, below_sequencer) in stacks.iter().flat_map(|c| [(c, false), (c, true)]) {
+        simulate(async |net| {
+            let mut plan = config.plan().clone();
+            let gms = plan.protocols.iter().position(|p| p.name().ends_with("GMS")).unwrap();
+            let index = if below_sequencer { gms + 1 } else { plan.protocols.len() };
+            plan.protocols.insert(index, ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
+            let a = join(net.host("A").builder_with(config.clone())).await;
+            let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
+            let mut subscription = b.topic::<String>("t").subscribe();
+            let topic = a.topic::<String>("t");
+            for (number, size) in [10, 10, SIZE, 10, 10, SIZE].into_iter().enumerate() {
+                topic.publish(&payload(number, size)).await.unwrap();
+            }
+            sleep(secs(1)).await;
+            for number in 6..8 {
+                topic.publish(&payload(number, 10)).await.unwrap();
+                sleep(secs(1)).await;
+            }
+
+            let items = std::iter::from_fn(|| subscription.try_next());
+            let items = items.map(|item| value(Some(item))).skip_while(Result::is_err);
+            let gap = Gap::Dropped { from: a.address() };
+            let expected = (0..8).map(|number| match number {
+                2 | 5 => Err(gap.clone()),
+                _ => Ok(payload(number, 10)),
+            });
+            assert_eq!(Vec::from_iter(items), Vec::from_iter(expected));
+        });
+    }
+}
