@@ -77,6 +77,10 @@ impl App {
         self.shared().history.first_fault.is_some()
     }
 
+    pub(super) fn may_lose_messages(&self) -> bool {
+        self.is_after_fault() || self.shared().history.settings.drops_messages
+    }
+
     pub(super) fn count(&self, situation: &'static str) {
         self.shared().report.count(situation);
     }

@@ -31,6 +31,8 @@ impl fmt::Debug for Time {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Settings {
     pub(super) has_faults: bool,
+    /// Whether the stack has a [`Filter`](super::filter::Filter).
+    pub(super) drops_messages: bool,
     pub(super) total_order: bool,
     pub(super) max_credits: usize,
 }

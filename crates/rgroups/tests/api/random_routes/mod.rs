@@ -4,6 +4,7 @@
 //! and `RGROUPS_SEED` the first one (default 1).
 
 mod app;
+mod filter;
 mod history;
 mod oracles;
 mod scenario;
@@ -19,7 +20,7 @@ const CI_SEEDS: u64 = 36;
 const EXAMPLES: usize = 4;
 
 /// How often each rule must be applied, or each situation occur, per [`CI_SEEDS`] seeds.
-const FLOORS: [(&str, u64); 22] = [
+const FLOORS: [(&str, u64); 23] = [
     ("order", 5_000),
     ("total-order", 500),
     ("backlog", 2_000),
@@ -39,6 +40,7 @@ const FLOORS: [(&str, u64); 22] = [
     ("handler panicked", 5),
     ("state with messages", 5),
     ("graceful leave", 5),
+    ("gap: dropped", 20),
     ("gap: overflow", 10),
     ("gap: member lost", 5),
     ("gap: separated", 5),

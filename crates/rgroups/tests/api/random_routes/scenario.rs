@@ -1,6 +1,7 @@
 //! One run: forms a group, disturbs it under load, and lets it recover.
 
 use super::app::{App, Payload, Shared, TOPICS};
+use super::filter::Filter;
 use super::history::{History, Kind, Member, NEVER, Settings, Status};
 use super::oracles::Report;
 use super::subscriber::{Behaviour, Subscriber, serve};
@@ -37,6 +38,7 @@ pub(super) fn run(seed: u64) -> (History, Report) {
         let mut rng = Rng::new(seed);
         let settings = Settings {
             has_faults: seed % 2 == 1,
+            drops_messages: seed % 8 == 7,
             total_order: seed.is_multiple_of(3),
             max_credits: rng.between(6_000, 12_000) as usize,
         };
@@ -83,7 +85,15 @@ fn config(settings: Settings) -> Config {
     ] {
         config = config.set(protocol, attribute, value).expect("valid");
     }
-    if settings.total_order { config.with_total_order().expect("valid") } else { config }
+    if settings.total_order {
+        config = config.with_total_order().expect("valid");
+    }
+    if settings.drops_messages {
+        let mut plan = config.plan().clone();
+        plan.protocols.push(Filter::config());
+        config = Config::from_plan(plan);
+    }
+    config
 }
 
 /// Joins with a random set of subscriptions.

@@ -196,10 +196,10 @@ impl Subscriber {
             Gap::Overflow { .. } => ("gap: overflow", self.behaviour == Behaviour::DropOldest),
             Gap::Separated => ("gap: separated", app.is_after_fault()),
             Gap::MemberLost { .. } => ("gap: member lost", app.is_after_fault()),
-            Gap::Dropped { .. } => ("gap: dropped", app.is_after_fault()),
+            Gap::Dropped { .. } => ("gap: dropped", app.may_lose_messages()),
             Gap::MissingFromState { from } => {
                 let has_hole = app.shared().history.state_has_hole(self.worker.reader, from);
-                ("gap: missing from state", has_hole && app.is_after_fault())
+                ("gap: missing from state", has_hole && app.may_lose_messages())
             }
             _ => ("gap: other", false),
         };
@@ -225,7 +225,7 @@ impl Subscriber {
         };
         let is_first = app.shared().history.messages.is_empty();
         let (messages, is_complete) = fetched.unwrap_or((BTreeSet::new(), is_first));
-        let may_be_incomplete = app.is_after_fault() || !app.is_running();
+        let may_be_incomplete = app.may_lose_messages() || !app.is_running();
         app.expect("state-arrives", is_complete || may_be_incomplete, "no complete state");
         if !messages.is_empty() {
             app.count("state with messages");
