@@ -2,8 +2,7 @@
 
 use super::{EventKind, HistoryEntry, Phase};
 use crate::connections::Incarnation;
-use rgroups_core::Trace;
-use rgroups_core::VecMap;
+use rgroups_core::{Trace, VecMap, ViewId};
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 
@@ -31,6 +30,7 @@ struct Index {
     transfers: Vec<usize>,
     /// The steps of tail repairs, and the reports of unsynchronized views.
     repairs: Vec<usize>,
+    first_installations: VecMap<ViewId, usize>,
 }
 
 impl Index {
@@ -50,6 +50,9 @@ impl Index {
             | EventKind::Trace(Trace::MissingFromState { .. }) => self.transfers.push(i),
             EventKind::Trace(Trace::TailRepair { .. } | Trace::NotSynchronous { .. }) => {
                 self.repairs.push(i)
+            }
+            EventKind::Trace(Trace::ViewReachedLayer { view, .. }) => {
+                self.first_installations.entry(view).or_insert(i);
             }
             _ => {}
         }
@@ -90,6 +93,12 @@ impl HistoryEntries {
     /// Returns the history index at which `phase` first begins.
     pub(super) fn phase(&self, phase: Phase) -> Option<usize> {
         self.index().phases.iter().find(|(p, _)| *p == phase).map(|(_, i)| *i)
+    }
+
+    /// Returns the history index at which `view` first reached a layer of any member. An application
+    /// that waits for a state transfer is notified much later, or never.
+    pub(crate) fn first_installation(&self, view: ViewId) -> Option<usize> {
+        self.index().first_installations.get(&view).copied()
     }
 
     /// Returns the entries at which a fault begins or ends.

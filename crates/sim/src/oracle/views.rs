@@ -186,7 +186,7 @@ fn merges_are_sound(
         }
         let known = |s: &View| {
             by_id.contains_key(&s.id)
-                || h.entries.iter().any(|f| installs_in_layer(&f.event, s.id))
+                || h.entries.first_installation(s.id).is_some()
                 || h.all_incarnations()
                     .any(|member| h.views_of(member).iter().any(|(_, o)| o.id == s.id))
         };
@@ -195,13 +195,6 @@ fn merges_are_sound(
         }
     }
     found
-}
-
-/// Returns whether the event is the installation of view `id` in a layer. The application's view
-/// events are not sufficient, because an application that waits for a state transfer is notified
-/// much later, or never.
-fn installs_in_layer(event: &EventKind, id: ViewId) -> bool {
-    matches!(event, EventKind::Trace(Trace::ViewReachedLayer { view, .. }) if *view == id)
 }
 
 /// [`Invariant::NoResurrection`]: a member that left or died and was then excluded never returns
@@ -219,7 +212,7 @@ fn no_resurrection(
         let Some(first) = views.iter().position(|(_, v)| v.contains(departed)) else { continue };
         // A view that existed before the departure has excluded a live member, which may merge
         // back. It does not matter how late `incarnation` installs that view.
-        let was_installed = |id| h.entries[..end].iter().any(|f| installs_in_layer(&f.event, id));
+        let was_installed = |id| h.entries.first_installation(id).is_some_and(|i| i < end);
         let after =
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
