@@ -238,7 +238,10 @@ impl Stable {
             return cx.arm(VOLUME_REPORT, cx.now + REPEAT_AFTER);
         }
         self.bytes = 0;
-        self.repeat_after(REPEAT_AFTER, cx);
+        // Keep the faster repetitions after a view, which solicit votes before the next view.
+        if self.pause >= REPEAT_AFTER || cx.armed(REPEAT).is_none() {
+            self.repeat_after(REPEAT_AFTER, cx);
+        }
         self.report(cx);
     }
 

@@ -271,3 +271,18 @@ fn only_the_coordinator_keeps_a_digest() {
     assert_eq!(kept("retained_digests"), [1, 0, 0]);
     assert_eq!(kept("retained_vectors"), [2, 1, 1]);
 }
+
+#[test]
+fn report_by_volume_does_not_postpone_the_solicitation_after_a_view() {
+    let (local, java, joiner) = (rgroups_uuid(1), Uuid::new(0x4000, 9), rgroups_uuid(2));
+    for members in [[local, java, joiner], [java, local, joiner]] {
+        let mut sender = member(1, local, &view(1, &members[..2]));
+        sender.send(super::payload(1000), None);
+        sender.install(view(2, &members));
+        sender.send(super::payload(1000), None);
+        sender.run(WINDOW_FULL_PAUSE);
+        let is_solicitation =
+            |m: &wire::Message| kind(m).is_some() && m.dest == Some(joiner.into());
+        assert!(sender.sent().iter().any(is_solicitation));
+    }
+}
