@@ -41,9 +41,14 @@ impl EarlyGaps {
         if self.bounds.is_empty() || !batch.is_multicast() {
             return false;
         }
+        let has_bound = |stream: Uuid| self.bounds.keys().any(|key| key.0 == stream);
         match batch {
-            MessageBatch::Run(run) => self.bounds.keys().any(|key| key.0 == run.numbered_by()),
-            MessageBatch::List(_) => true,
+            MessageBatch::Run(run) => has_bound(run.numbered_by()),
+            MessageBatch::List(list) => list
+                .messages
+                .iter()
+                .filter_map(|message| message.numbered(list.from))
+                .any(|(stream, _)| has_bound(stream)),
         }
     }
 

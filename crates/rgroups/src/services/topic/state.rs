@@ -391,6 +391,20 @@ mod tests {
     }
 
     #[test]
+    fn gap_ends_the_extents_of_all_publishers() {
+        let before = Extent { first: 4, last: 9 };
+        let publishers = [Uuid::new(1, 2), Uuid::new(3, 4)];
+        let mut progress = Progress::default();
+        progress.restart_from(publishers.map(|publisher| (publisher, Extents::new(before))).into());
+        progress.note_gap();
+        for publisher in publishers {
+            let (extents, _) = progress.applied.get_mut(&publisher).unwrap();
+            extents.extend_to(20);
+            assert!(extents.iter().eq(&[before, Extent { first: 20, last: 20 }]));
+        }
+    }
+
+    #[test]
     fn response_repeats_a_publisher_for_each_extent() {
         let words = [1u64, 2, 4, 9, 1, 2, 20, 21].map(u64::to_be_bytes).concat();
         let extents = split_extents(&mut [&[0, 0, 0, 2], &words[..]].concat().into()).unwrap();
