@@ -293,7 +293,6 @@ fn state_hash(node: &Node) -> u64 {
         }
     }
     let mut h = HashWriter(DefaultHasher::new());
-    let written = node.write_state(&mut h);
-    debug_assert!(written.is_ok(), "writing to a hasher cannot fail");
+    node.write_state(&mut h).expect("writing to a hasher cannot fail");
     h.0.finish()
 }
