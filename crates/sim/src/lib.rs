@@ -5,6 +5,8 @@
 //! run is recorded as a [`history`], which the [`oracle`]s check against named invariants. A
 //! [`transcript`] renders a run as text, for reading and comparison.
 
+#![forbid(unsafe_code)]
+
 pub mod addresses;
 pub mod cluster;
 pub mod connections;

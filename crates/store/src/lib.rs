@@ -10,6 +10,8 @@
 //! views, which are only hints. The design is in `docs/internals/store.md` of
 //! the repository.
 
+#![forbid(unsafe_code)]
+
 mod admin;
 mod api;
 mod client;

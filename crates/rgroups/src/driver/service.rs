@@ -88,8 +88,6 @@ impl Services {
     pub(super) fn close(&self) {
         let services = self.lock().take();
         services.iter().flat_map(|list| list.iter()).for_each(|service| service.close());
-        // The services own the application's handlers, whose destructors may panic.
-        crate::panic::contain(|| drop(services));
     }
 
     fn update(&self, change: impl FnOnce(&mut Vec<Arc<dyn Service>>)) {

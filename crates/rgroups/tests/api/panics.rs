@@ -78,6 +78,23 @@ async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
 }
 
 #[test]
+fn panic_in_a_handler_destructor_does_not_reach_its_last_owner() {
+    drop(faulty_service(Channel::builder(config(Kind::InProcess))));
+}
+
+/// A second panic during the unwinding of the first would abort the process.
+#[tokio::test]
+async fn panics_in_several_handler_destructors_are_contained() {
+    let owned = PanicsOnDrop;
+    let builder = faulty_service(Channel::builder(config(Kind::InProcess)));
+    let builder = builder.serve(Method::<(), ()>::new("second"), move |_, ()| {
+        let _captured = &owned;
+        ready(Ok(()))
+    });
+    assert_eq!(join(builder).await.shutdown(TIMEOUT).await, Ok(()));
+}
+
+#[test]
 fn panic_in_an_update_closure_leaves_the_entry_unchanged() {
     simulate(async |net| {
         let (_, [a, _b]) = start(&net, voter).await;

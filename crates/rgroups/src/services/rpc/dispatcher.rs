@@ -21,6 +21,7 @@ use crate::driver::runtime::Task;
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
 use crate::driver::work::Job;
+use crate::panic::CatchDrop;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
 
 /// A request that has left the inbox.
@@ -85,7 +86,7 @@ struct State {
 pub(super) struct Dispatcher {
     pub(super) inbox: Arc<Inbox>,
     state: Mutex<State>,
-    handler: Arc<Handler>,
+    handler: Arc<CatchDrop<Handler>>,
     limits: Limits,
     /// Enforces the limit if requests run in order. They then leave the inbox at once, because
     /// their order spans all methods.
@@ -97,7 +98,7 @@ impl Dispatcher {
     pub(super) fn start(
         shared: &Arc<Shared>,
         route: Route,
-        handler: Arc<Handler>,
+        handler: Arc<CatchDrop<Handler>>,
         mut limits: Limits,
         executor: Arc<Executor>,
     ) -> Arc<Self> {
@@ -210,7 +211,7 @@ impl Dispatcher {
         let span = tracing::info_span!(parent: None, "rpc", method = self.inbox.route.name(), caller = shared.label(from));
         headers.set_parent_of(&span);
         let caller = Caller { from, waits: awaited, headers, until, clock, channel };
-        let outcome = span.in_scope(|| match (&*self.handler, invocation) {
+        let outcome = span.in_scope(|| match (&**self.handler, invocation) {
             (Handler::Bytes(h), Invocation::Bytes { args, .. }) => Ok(h(caller, args)),
             (Handler::Values(h), Invocation::Values(call)) => {
                 Ok(h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()))

@@ -1,7 +1,7 @@
 //! Response filters.
 
 use super::service::value_of;
-use crate::panic::contain;
+use crate::panic::{CatchDrop, contain};
 use crate::{Address, ObjectValue};
 use rgroups_core::services::rpc;
 use rgroups_core::services::rpc::Reply;
@@ -35,26 +35,10 @@ impl Filter {
     pub fn of_values(
         accepts: impl Fn(Address, ObjectValue) -> bool + Send + Sync + 'static,
     ) -> Self {
-        let accepts = CatchDrop(Some(accepts));
+        let accepts = CatchDrop::new(accepts);
         Self(rpc::Filter(Arc::new(move |from, reply: &Reply| {
-            let Some(accepts) = accepts.get() else { return false };
             let run_filter = || accepts(Address(from), value_of(reply.clone()));
             contain(run_filter).unwrap_or(false)
         })))
-    }
-}
-
-/// Catches a panic in the destructor of a filter, which is dropped on the driver thread.
-struct CatchDrop<T>(Option<T>);
-
-impl<T> CatchDrop<T> {
-    fn get(&self) -> Option<&T> {
-        self.0.as_ref()
-    }
-}
-
-impl<T> Drop for CatchDrop<T> {
-    fn drop(&mut self) {
-        contain(|| drop(self.0.take()));
     }
 }

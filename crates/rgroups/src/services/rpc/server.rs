@@ -11,12 +11,13 @@ use super::method::Limits;
 use super::service::{Handler, Registry, error, reply_of};
 use super::{Caller, Method, MethodName};
 use crate::codec::{self, Codec};
+use crate::panic::CatchDrop;
 use crate::{ChannelBuilder, ObjectValue};
 
 impl ChannelBuilder {
     fn register(self, method: MethodName, handler: Handler, limits: Limits) -> Self {
         self.extend(|registry: &mut Registry| {
-            registry.handlers.push((method, Arc::new(handler), limits))
+            registry.handlers.push((method, Arc::new(CatchDrop::new(handler)), limits))
         })
     }
 

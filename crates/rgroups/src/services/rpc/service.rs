@@ -27,6 +27,7 @@ use crate::driver::command_queue::Request;
 use crate::driver::delivery::{COPY_BELOW, Item};
 use crate::driver::runtime::{Clock, Spawner};
 use crate::driver::shared::Shared;
+use crate::panic::CatchDrop;
 use crate::{
     Address, Channel, ConfigError, ConnectError, Headers, MemberReport, NotReady, ObjectValue,
 };
@@ -82,7 +83,7 @@ impl fmt::Debug for Handler {
 /// The handlers that a builder has collected.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registry {
-    pub(super) handlers: Vec<(MethodName, Arc<Handler>, Limits)>,
+    pub(super) handlers: Vec<(MethodName, Arc<CatchDrop<Handler>>, Limits)>,
     pub(super) in_order: bool,
     /// Whether handlers start on the driver's thread.
     pub(super) inline: bool,
