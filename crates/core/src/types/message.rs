@@ -36,7 +36,8 @@ pub struct Message {
     pub priority: Priority,
 }
 
-/// How the UDP transport schedules a message on a congested path. Other transports ignore it.
+/// How the UDP transport schedules a message on a congested path. Other transports honour only
+/// [`Priority::AfterMulticasts`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Priority {
     /// Sent immediately. For small messages of protocols, such as heartbeats and acknowledgements.

@@ -185,14 +185,14 @@ impl Transport {
     /// Routes an outgoing message, which already has its transport header, according to its
     /// priority.
     ///
-    /// Over UDP, a [`Priority::AfterMulticasts`] unicast is held back while multicasts are queued.
+    /// A [`Priority::AfterMulticasts`] unicast follows the multicasts that are bundled or queued.
     fn schedule(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
-        match (msg.priority, &self.paths) {
-            (Priority::AfterMulticasts, Some(_)) => return self.send_after_multicasts(msg, cx),
+        match msg.priority {
+            Priority::AfterMulticasts => return self.send_after_multicasts(msg, cx),
             // Only application messages have a nonzero `serial`. One that still has the default
             // priority bypassed the reliable layers. It is treated as data, so that congestion
             // control applies to it.
-            (Priority::Control, _) if msg.serial != 0 => msg.priority = Priority::Data,
+            Priority::Control if msg.serial != 0 => msg.priority = Priority::Data,
             _ => {}
         }
         self.route(msg, cx);

@@ -39,7 +39,7 @@ use early_messages::EarlyMessages;
 use receive::ReceiveConnection;
 use send::SendConnection;
 
-/// Timer for removing expired connections.
+/// Timer for removing expired connections and early messages.
 const REAP: TimerKey = TimerKey(3);
 /// Timer for probing idle connections whose last message is unacknowledged.
 const PROBE: TimerKey = TimerKey(5);
@@ -160,13 +160,13 @@ impl ReliableUnicast {
         self.request_missing(cx, false);
     }
 
-    /// Arms the timer that removes expired connections, unless it is already armed.
+    /// Arms the timer that removes expired connections and early messages, unless it is already armed.
     fn reap_later(&mut self, cx: &mut Cx<'_>) {
         if !self.reaping {
             self.reaping = true;
             let longest = self.settings.conn_close_timeout.max(self.settings.conn_expiry_timeout);
-            let pause = (longest / 8).max(Duration::from_secs(1));
-            cx.arm(REAP, cx.now + pause);
+            let timeout = longest.min(self.settings.max_retransmit_time);
+            cx.arm(REAP, cx.now + (timeout / 8).max(Duration::from_secs(1)));
         }
     }
 
