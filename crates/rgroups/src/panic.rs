@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::future::poll_fn;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::task::Poll;
@@ -18,7 +18,7 @@ pub(crate) fn contain<T>(f: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(f)).map_err(discard).ok()
 }
 
-/// Contains a panic in the destructor of an application's value, whichever owner drops it.
+/// A wrapper that catches a panic in the destructor of its value, whichever owner drops it.
 #[derive(Debug)]
 pub(crate) struct CatchDrop<T>(Option<T>);
 
@@ -33,6 +33,12 @@ impl<T> Deref for CatchDrop<T> {
 
     fn deref(&self) -> &T {
         self.0.as_ref().expect("only the destructor takes the value")
+    }
+}
+
+impl<T> DerefMut for CatchDrop<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect("only the destructor takes the value")
     }
 }
 

@@ -47,8 +47,8 @@ pub enum Priority {
     Retransmission,
     /// Sent in order with the other data for the same destination.
     Data,
-    /// A control unicast that reveals this member's last multicast seqno. It follows the queued
-    /// multicasts, which would otherwise appear lost.
+    /// A control unicast that reveals this member's last multicast seqno. It follows the bundled
+    /// and queued multicasts, which would otherwise appear lost.
     AfterMulticasts,
 }
 

@@ -3,7 +3,7 @@
 use super::{DiscoveryProvider, MemberRecord, ProviderError};
 use crate::Endpoint;
 use crate::net::bind::discovery_conflict;
-use crate::panic::contain;
+use crate::panic::{CatchDrop, contain};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
 pub(crate) use rgroups_discovery::resolve_host as resolve;
@@ -17,7 +17,7 @@ use std::time::Duration;
 const EARLY_LOOKUPS: (u32, Duration) = (3, Duration::from_secs(1));
 
 /// Turns the panics of a provider into errors.
-struct CatchPanics(Box<dyn DiscoveryProvider>);
+struct CatchPanics(CatchDrop<Box<dyn DiscoveryProvider>>);
 
 fn catch<T>(method: impl FnOnce() -> Result<T, ProviderError>) -> Result<T, ProviderError> {
     contain(method).unwrap_or_else(|| Err("the provider panicked".into()))
@@ -53,7 +53,7 @@ pub(crate) struct Worker {
 impl Worker {
     /// Starts the thread. It calls `waker` whenever an outcome is ready.
     pub(crate) fn spawn(provider: Box<dyn DiscoveryProvider>, waker: Waker) -> io::Result<Self> {
-        let mut provider = CatchPanics(provider);
+        let mut provider = CatchPanics(CatchDrop::new(provider));
         let (requests, queue) = mpsc::channel::<ProviderRequest>();
         let (results, outcomes) = mpsc::channel();
         std::thread::Builder::new().name("rgroups discovery".into()).spawn(move || {
@@ -100,7 +100,7 @@ pub(crate) fn look_up_before_binding(plan: &StackPlan, cluster: &str) -> Vec<End
     let (results, first_result) = mpsc::channel();
     for _ in 0..attempts {
         let providers: Vec<_> =
-            plan.providers().map(|(_, provider)| CatchPanics(provider)).collect();
+            plan.providers().map(|(_, provider)| CatchPanics(CatchDrop::new(provider))).collect();
         let (results, cluster) = (results.clone(), cluster.to_owned());
         let look_up = move || {
             let found =
@@ -116,4 +116,32 @@ pub(crate) fn look_up_before_binding(plan: &StackPlan, cluster: &str) -> Vec<End
         }
     }
     Vec::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rgroups_core::plan::ProtocolConfig;
+    use rgroups_core::wire::ProtId;
+
+    struct PanicsOnDrop;
+
+    impl DiscoveryProvider for PanicsOnDrop {
+        fn lookup(&mut self, _cluster: &str) -> Result<Vec<Endpoint>, ProviderError> {
+            Ok(vec![std::net::SocketAddr::from(([127, 0, 0, 1], 7800)).into()])
+        }
+    }
+
+    impl Drop for PanicsOnDrop {
+        fn drop(&mut self) {
+            panic!("a faulty destructor");
+        }
+    }
+
+    #[test]
+    fn panics_in_provider_destructors_lose_no_endpoint() {
+        let protocol = |id| ProtocolConfig::discovery("FAULTY", ProtId(id), || PanicsOnDrop);
+        let plan = StackPlan::new([protocol(2000), protocol(2001)]);
+        assert_eq!(look_up_before_binding(&plan, "test").len(), 2);
+    }
 }

@@ -9,6 +9,7 @@ use rgroups_core::{
     Batch, Cx, Facility, Flow, Interests, Message, Protocol, Rejection, Spec, Traffic,
 };
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// The sender of a token. It has supplied both fields itself, so they prove nothing.
@@ -24,7 +25,7 @@ pub struct AuthPeer<'a> {
 /// A custom token for AUTH (JGroups `AuthToken`).
 ///
 /// The methods run on the member's driver and must not block. A token travels in plain text unless
-/// the transport uses TLS or a cluster key.
+/// the transport uses TLS or a cluster key. The destructor must not panic.
 pub trait Authenticator: Send + Sync + 'static {
     /// Returns the name of the token type. For Java members, it is the fully qualified name of a class
     /// that writes its token with one call to `Util.writeByteBuffer`.
@@ -63,10 +64,17 @@ impl<A: Authenticator> Scheme for Custom<A> {
 
     fn verify(&self, token: &AuthToken, peer: AuthPeer<'_>) -> Option<bool> {
         let AuthToken::Custom { class, body: Some(body) } = token else { return Some(false) };
-        let authenticate = std::panic::AssertUnwindSafe(|| self.0.authenticate(body, peer));
-        Some(
-            class == self.0.class_name() && std::panic::catch_unwind(authenticate).unwrap_or(false),
-        )
+        if class != self.0.class_name() {
+            return Some(false);
+        }
+        match catch_unwind(AssertUnwindSafe(|| self.0.authenticate(body, peer))) {
+            Ok(is_authorized) => Some(is_authorized),
+            Err(payload) => {
+                // The destructor of the payload can panic too.
+                catch_unwind(AssertUnwindSafe(|| drop(payload))).unwrap_or_else(std::mem::forget);
+                Some(false)
+            }
+        }
     }
 }
 
@@ -156,5 +164,41 @@ impl Protocol for Auth {
             // A merge request gets no response, because that would have to carry this member's token.
             false
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct PanicsOnDrop;
+
+    impl Drop for PanicsOnDrop {
+        fn drop(&mut self) {
+            panic!("a faulty destructor");
+        }
+    }
+
+    struct Faulty;
+
+    impl Authenticator for Faulty {
+        fn class_name(&self) -> &str {
+            "Faulty"
+        }
+
+        fn token(&self) -> Bytes {
+            Bytes::new()
+        }
+
+        fn authenticate(&self, _token: &[u8], _peer: AuthPeer<'_>) -> bool {
+            std::panic::panic_any(PanicsOnDrop)
+        }
+    }
+
+    #[test]
+    fn panic_with_a_faulty_payload_rejects_the_peer() {
+        let scheme = Custom(Faulty);
+        let peer = AuthPeer { address: None, name: None };
+        assert_eq!(scheme.verify(&scheme.token(), peer), Some(false));
     }
 }

@@ -566,7 +566,8 @@ impl Run {
     }
 
     /// Waits until all retained messages can have been purged and all retransmissions abandoned,
-    /// then runs for ten seconds in which the network must be quiet.
+    /// then runs for ten seconds in which the network must be quiet. Those also cover the 7.5 s by
+    /// which the expiry of early unicasts can be late.
     fn idle(&mut self) {
         self.cluster.run_for((STABLE_INTERVAL * 4).max(MAX_RETRANSMIT_TIME));
         self.cluster.note(EventKind::Phase(Phase::Quiet));

@@ -35,13 +35,18 @@ impl TestTransport {
     /// Creates member 1, connected over the given transport.
     fn on(config: impl Into<TransportConfig>) -> Self {
         let events = Arc::default();
+        let transport = Self::below(Probe(Arc::clone(&events)), config);
+        Self { events, ..transport }
+    }
+
+    /// Like [`Self::on`], with `top` in place of the probe.
+    fn below(top: impl Protocol, config: impl Into<TransportConfig>) -> Self {
         let layers: Vec<Box<dyn Protocol>> =
-            [Box::new(Transport::new(config)) as _, Box::new(Probe(Arc::clone(&events))) as _]
-                .into();
+            [Box::new(Transport::new(config)) as _, Box::new(top) as _].into();
         let env = Env { local: id(1), name: "M1".into(), physical: at(1), seed: 1, tracing: true };
         let mut stack = Stack::new(layers, env);
         stack.submit(Time::ZERO, Command::Connect { cluster: Bytes::from_static(CLUSTER) });
-        Self { stack, now: Time::ZERO, events }
+        Self { stack, now: Time::ZERO, events: Arc::default() }
     }
 
     fn udp() -> Self {
@@ -559,4 +564,35 @@ fn random_probes_and_segments_never_reach_higher_layers() {
             + t.stack.dropped(crate::DropReason::WrongVersion)
             > 0
     );
+}
+
+/// Sends an empty unicast with this priority to member 2 after each message.
+#[derive(Debug)]
+struct AppendUnicast(Priority);
+
+impl Protocol for AppendUnicast {
+    fn spec(&self) -> Spec {
+        Probe(Arc::default()).spec()
+    }
+
+    fn on_command(&mut self, command: Command, cx: &mut Cx<'_>) {
+        if let Command::Send(request) = command {
+            cx.send_down(request.message);
+            let unicast = wire::Message::unicast(id(2), Body::Empty);
+            cx.send_down(Message { priority: self.0, ..unicast.into() });
+        }
+    }
+}
+
+#[test]
+fn after_multicasts_priority_follows_bundled_multicasts_over_tcp() {
+    for (priority, expected) in [(Priority::Control, 0), (Priority::AfterMulticasts, 1)] {
+        let mut transport = TestTransport::below(AppendUnicast(priority), TcpConfig::default());
+        transport.add_addresses(&[2, 3]);
+        transport.install(1, &[1, 2, 3]);
+        transport.send(to_all(10));
+        let frames = transport.frames();
+        let unicast = frames.iter().position(|frame| frame.route == Route::Peer(at(2)));
+        assert_eq!((frames.len(), unicast), (2, Some(expected)), "{priority:?}");
+    }
 }

@@ -25,7 +25,8 @@ crate::attributes! {
         /// Time after which the connection to a member that has left is removed. Default 4 minutes.
         conn_close_timeout: Duration = Duration::from_secs(240),
         /// Time without an acknowledgement after which messages to a peer outside the view are
-        /// abandoned. Default 1 minute.
+        /// abandoned. Received messages wait as long for the first message of their connection.
+        /// Default 1 minute.
         max_retransmit_time: Duration = Duration::from_secs(60),
         /// Minimum time between two requests to the same peer for the first message of a
         /// connection. Default 500 ms (JGroups: 2 s), because a joining member may be waiting for
@@ -60,7 +61,8 @@ crate::attributes! {
         /// Time after which the connection to a member that has left is removed. Default 10 s.
         conn_close_timeout: Duration = Duration::from_secs(10),
         /// Time without an acknowledgement after which messages to a peer outside the view are
-        /// abandoned. Default 1 minute.
+        /// abandoned. Received messages wait as long for the first message of their connection.
+        /// Default 1 minute.
         max_retransmit_time: Duration = Duration::from_secs(60),
         /// Minimum time between two requests to the same peer for the first message of a
         /// connection. Default 500 ms (JGroups: 2 s), because a joining member may be waiting for

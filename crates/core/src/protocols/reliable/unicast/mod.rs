@@ -160,7 +160,7 @@ impl ReliableUnicast {
         self.request_missing(cx, false);
     }
 
-    /// Arms the timer that removes expired connections and early messages, unless it is already armed.
+    /// Arms [`REAP`], unless it is already armed.
     fn reap_later(&mut self, cx: &mut Cx<'_>) {
         if !self.reaping {
             self.reaping = true;
@@ -170,7 +170,7 @@ impl ReliableUnicast {
         }
     }
 
-    /// Removes expired connections and buffered messages.
+    /// Removes expired connections and early messages.
     fn reap(&mut self, cx: &mut Cx<'_>) {
         self.reaping = false;
         self.reap_sends(cx);

@@ -138,3 +138,17 @@ fn early_message_beyond_the_window_counts_as_dropped() {
     g[1].arrive(1, data(text(2, "first"), 1, 0, true));
     assert_eq!(g[1].stack.dropped(DropReason::OverLimit), 1);
 }
+
+#[test]
+fn early_message_expires_soon_after_max_retransmit_time() {
+    for (seconds, expected) in [(59, &["first", "early"][..]), (68, &["first"])] {
+        let mut g = group(&[1, 2, 3]);
+        // Start the periodic expiry out of phase with the early message.
+        g[0].arrive(3, data(text(1, "other"), 2, 0, false));
+        g[0].run(Duration::from_secs(1));
+        g[0].arrive(2, data(text(1, "early"), 2, 0, false));
+        g[0].run(Duration::from_secs(seconds));
+        g[0].arrive(2, data(text(1, "first"), 1, 0, true));
+        assert_eq!(delivered_texts(&mut g[0]), expected, "after {seconds} s");
+    }
+}
