@@ -10,6 +10,7 @@ crate::tests![
     transfer_progresses_with_one_percent_packet_loss,
     slow_switch_port_causes_little_retransmission,
     transfer_crosses_a_path_that_drops_large_packets,
+    sender_warns_about_a_path_that_drops_large_packets,
     transfer_survives_a_path_mtu_decrease,
     one_way_failure_between_two_members_does_not_stall_the_third,
 ];
@@ -88,6 +89,13 @@ fn slow_switch_port_causes_little_retransmission() {
 
 fn transfer_crosses_a_path_that_drops_large_packets() {
     let world = Topology::new("udp");
+    drop_large_packets(&world);
+    Transfer::start(&world, 50, 100_000, &[]).finish(2 * TIMEOUT);
+}
+
+/// The ports are slow, so that the transfer outlasts the six probe timeouts before the warning.
+fn sender_warns_about_a_path_that_drops_large_packets() {
+    let world = with_slow_ports("udp", "10mbit");
     drop_large_packets(&world);
     let log = Transfer::start(&world, 50, 100_000, &[]).finish(2 * TIMEOUT);
     assert!(log.contains("RG0211"), "no path MTU warning: {log}");
