@@ -367,8 +367,7 @@ impl Sequencer {
         msg.hints -= Hints::DONT_BLOCK;
         msg.src.get_or_insert(cx.local().into());
         self.own_messages.push(msg);
-        let is_sequencer = self.ordering.is_sequencer() || cx.mutant(Mutant::EverybodyOrders);
-        if is_sequencer {
+        if self.ordering.is_sequencer() || cx.mutant(Mutant::EverybodyOrders) {
             self.ordering.queue_own();
         }
     }

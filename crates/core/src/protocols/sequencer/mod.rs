@@ -478,16 +478,14 @@ impl Protocol for Sequencer {
         match (origin, result) {
             (Origin::OwnMessages, Ok(())) => self.own_messages.admitted(cx),
             // The sequencer is gone, so the message goes to the next one.
-            (Origin::OwnMessages, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
+            (Origin::OwnMessages, Err(SendRefusal::NotMember(_))) => {}
             // Flow control refused the queued message because the view changed. It is the first to
             // be sent in the new view.
             (Origin::OwnMessages, Err(SendRefusal::WouldBlock { .. })) => {
                 self.ordering.requeue_own()
             }
             (Origin::OwnMessages, Err(why)) => self.own_messages.refuse_next(why, cx),
-            (Origin::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => {
-                self.requeue(f, cx);
-            }
+            (Origin::Forwarded(f), Err(SendRefusal::WouldBlock { .. })) => self.requeue(f, cx),
             (Origin::Forwarded(f), _) => f.return_credit(cx),
             (Origin::AlreadyOrdered, _) => {}
         }
@@ -569,6 +567,9 @@ impl Protocol for Sequencer {
             own.waiting() > 0 || own.waiting_bytes() == 0,
             "only unsent messages count as waiting",
         );
+        if self.ordering.is_sequencer() && self.in_flow_control.is_none() {
+            check.require(own.waiting() <= self.ordering.waiting(), "unsent messages are queued");
+        }
         if let Some(view) = &self.view {
             let is_coordinator = view.coordinator() == check.group().local;
             check.require(

@@ -8,7 +8,7 @@ use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::types::attributes::ByteSize;
 use crate::wire::{Body, Message};
-use crate::{Event, MembershipEvent, Pool, Protocol, SendRefusal, Uuid, View};
+use crate::{Command, Event, MembershipEvent, Pool, Protocol, SendRefusal, Uuid, View};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -131,6 +131,24 @@ fn message_blocked_in_flow_control_can_be_withdrawn() {
         assert_eq!(c.delivered[2].len(), 19, "sender {sender}");
         assert_eq!(c.gauge(2, "FRAG2", "reassembly_bytes"), 0);
         assert_eq!(c.members[sender].stack.tokens_outstanding(), 0);
+    }
+}
+
+#[test]
+fn close_refuses_the_message_that_is_blocked_in_flow_control() {
+    for sender in [0, 1] {
+        let mut c = cluster();
+        c.consuming[2] = false;
+        let ops: Vec<_> = (0..60).map(|i| c.multicast_filled(sender, 5_000, i)).collect();
+        c.run(SECOND);
+        let accepted = ops.iter().take_while(|op| c.sent(sender, **op)).count();
+        c.command(sender, Command::Disconnect);
+        c.step();
+        assert_eq!(c.refusal(sender, ops[accepted]), Some(&SendRefusal::Closed), "{sender}");
+        assert_eq!(c.gauge(sender, "SEQUENCER", "waiting_messages"), 0);
+        c.resume(2);
+        c.run(SECOND);
+        assert_eq!(c.delivered[2].len(), accepted, "{sender}");
     }
 }
 
