@@ -67,7 +67,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: Swatinem/rust-cache@v2
       - run: cargo check --locked --workspace --all-targets --features full
-      - run: cargo run --locked -p rgroups-cli -- up --for 10s
+      - run: cargo run --locked -p rgroups-cli --no-default-features -- up --for 10s
       - run: cargo test --locked --no-fail-fast --workspace ${{ matrix.select }}
 
   java:

@@ -3,6 +3,7 @@
 use crate::args::HostClusterArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
+#[cfg(feature = "store")]
 use crate::{join, members, store};
 use rgroups::Channel;
 use std::time::Duration;
@@ -37,6 +38,7 @@ pub(crate) async fn within(
 }
 
 /// Joins the cluster, runs `operation` once the group is [`ready`], and leaves.
+#[cfg(feature = "store")]
 pub(crate) async fn run(
     a: &HostClusterArgs,
     operation: impl AsyncFnOnce(&Channel) -> Result<u8, Failure>,
@@ -49,12 +51,14 @@ pub(crate) async fn run(
 }
 
 /// Joins as an administrative member and a client of the store.
+#[cfg(feature = "store")]
 pub(crate) async fn join(a: &HostClusterArgs) -> Result<Channel, Failure> {
     let builder = a.lease.apply(join::builder(&a.join)?.administrative().store_client());
     join::within_timeout(&a.cluster, &a.join, builder.join(&a.cluster)).await
 }
 
 /// Waits for `--members` members, and fails if no replica is in reach.
+#[cfg(feature = "store")]
 pub(crate) async fn ready(a: &HostClusterArgs, ch: &Channel) -> Result<(), Failure> {
     members::wait_for(a.members, a.join.join_timeout, ch).await?;
     store::require_replica(ch).await

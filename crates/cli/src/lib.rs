@@ -15,6 +15,7 @@ pub mod args;
 mod chat;
 mod config;
 mod confirmation;
+#[cfg(feature = "store")]
 mod counter;
 #[cfg(feature = "decode")]
 mod decode;
@@ -25,11 +26,15 @@ mod host_cluster;
 pub mod join;
 mod json;
 mod key;
+#[cfg(feature = "store")]
 mod leader;
+#[cfg(feature = "store")]
 mod lock;
 mod manual;
+#[cfg(feature = "store")]
 mod map;
 pub mod members;
+#[cfg(feature = "store")]
 mod node;
 mod observe;
 pub mod output;
@@ -41,7 +46,9 @@ mod serve;
 pub mod signals;
 mod state;
 mod status;
+#[cfg(feature = "store")]
 mod store;
+mod store_terms;
 mod suspend;
 mod totals;
 mod up;
@@ -104,18 +111,32 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Recv(a) => block_on(recv::run(a, json)),
         Command::Request(a) => block_on(request::run(a, json)),
         Command::Serve(a) => block_on(serve::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Node(a) => block_on(node::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Store(a) => block_on(store::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Map(a) => block_on(map::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Counter(a) => block_on(counter::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Lock(a) => block_on(lock::run(a, json)),
+        #[cfg(feature = "store")]
         Command::Leader(a) => block_on(leader::run(a, json)),
-        #[cfg(windows)]
+        #[cfg(all(feature = "store", windows))]
         Command::LockSupervisor(_) => Err(Failure::usage("Windows uses no supervisor process")),
-        #[cfg(unix)]
+        #[cfg(all(feature = "store", unix))]
         Command::LockSupervisor(a) => {
             run_on(tokio::runtime::Builder::new_current_thread(), lock::supervisor::run(a))
         }
+        #[cfg(not(feature = "store"))]
+        Command::Node(_)
+        | Command::Store(_)
+        | Command::Map(_)
+        | Command::Counter(_)
+        | Command::Lock(_)
+        | Command::Leader(_)
+        | Command::LockSupervisor(_) => Err(not_built("store")),
         Command::State(a) => block_on(state::run(a, json)),
         Command::Status(a) => block_on(status::run(a, json)),
         Command::Evict(a) => block_on(evict::run(a, json)),
@@ -127,7 +148,7 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
 }
 
 /// Returns the error for a command whose cargo feature is disabled.
-#[cfg(not(feature = "decode"))]
+#[cfg(not(all(feature = "decode", feature = "store")))]
 fn not_built(feature: &str) -> Failure {
     Failure::usage(format!("this build of rgroups lacks the cargo feature `{feature}`")).hint(
         "install all commands with: cargo install --locked --path crates/cli --features standard",

@@ -2,7 +2,7 @@
 
 use crate::args::NodeArgs;
 use crate::failure::Failure;
-use crate::{host_cluster, join, output, store, web};
+use crate::{host_cluster, join, output, store, store_terms, web};
 use rgroups::{Channel, ChannelBuilder};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};
@@ -85,7 +85,7 @@ async fn report(ch: &Channel, json: bool) -> Result<u8, Failure> {
                 if json {
                     output::object("store", fields);
                 } else {
-                    let (role, text) = (store::role(ch, &status), status.to_string());
+                    let (role, text) = (store_terms::role(ch, &status), status.to_string());
                     output::line(&format!("** {role}: {}", output::printable(&text)));
                 }
             },

@@ -14,6 +14,7 @@ pub(crate) struct LeaseArgs {
     lease: Option<Duration>,
 }
 
+#[cfg(feature = "store")]
 impl LeaseArgs {
     pub(crate) fn apply(&self, builder: ChannelBuilder) -> ChannelBuilder {
         match self.lease {

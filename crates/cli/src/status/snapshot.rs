@@ -4,7 +4,7 @@
 use super::timeline::{self, Change, Removed};
 use super::topics::{self, Topic};
 use crate::failure::Failure;
-use crate::{output, store};
+use crate::{output, store_terms};
 use rgroups::{Address, Directions, MemberReport, ObservedView, StoreReport};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,7 +216,7 @@ fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
     let members = observed.view().members().iter();
     let all: Vec<_> = members.filter_map(|m| Some((*m, observed.report_of(*m)?.store?))).collect();
     let (reporter, best) = all.iter().max_by_key(|(_, s)| (s.is_leader, s.is_voter, s.term))?;
-    let mut parts = vec![store::availability(best.availability).to_owned()];
+    let mut parts = vec![store_terms::availability(best.availability).to_owned()];
     if best.is_leader {
         parts.push(format!("leader {}", names.of(*reporter)));
     }

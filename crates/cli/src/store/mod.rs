@@ -4,8 +4,9 @@ mod copy;
 
 use crate::args::{StoreAction, StoreArgs, StoreClusterArgs};
 use crate::failure::Failure;
+use crate::store_terms::{availability, role};
 use crate::{host_cluster, join, output};
-use rgroups::{Availability, Channel, StoreRole, StoreStatus, Voter};
+use rgroups::{Availability, Channel, StoreStatus, Voter};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -146,28 +147,4 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
         "role": role(ch, status),
         "state_losses": status.state_losses,
     })
-}
-
-/// The [`role`] of the store's leader.
-pub(crate) const LEADER: &str = "leader";
-
-/// Returns the word for this member's role in the store.
-pub(crate) fn role(ch: &Channel, status: &StoreStatus) -> &'static str {
-    match status.role {
-        StoreRole::Voter if status.leader == Some(ch.address()) => LEADER,
-        StoreRole::Voter => "voter",
-        StoreRole::Standby => "standby",
-        StoreRole::Failed => "failed",
-        _ => "client",
-    }
-}
-
-/// Returns the word for an availability.
-pub(crate) fn availability(availability: Availability) -> &'static str {
-    match availability {
-        Availability::Available => "available",
-        Availability::NoQuorum => "no quorum",
-        Availability::Founding => "founding",
-        Availability::Synchronizing => "synchronizing",
-    }
 }

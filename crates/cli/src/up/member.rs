@@ -4,7 +4,8 @@ use super::{Instruction, Report, ResolvedView};
 use crate::args::UpMemberArgs;
 use crate::failure::Failure;
 use crate::signals::Signals;
-use crate::{join, output, store};
+use crate::{join, output, store_terms};
+use futures_util::{Stream, StreamExt};
 use rgroups::{Channel, Config, Event, Events, Message, View};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -89,7 +90,9 @@ pub(crate) async fn serve(
     reports: mpsc::Sender<Report>,
 ) {
     let began = Instant::now();
-    let builder = Channel::builder(m.config.clone()).name(m.name.as_str()).voters(m.voters);
+    let builder = Channel::builder(m.config.clone()).name(m.name.as_str());
+    #[cfg(feature = "store")]
+    let builder = builder.voters(m.voters);
     let (ch, events) = match builder.connect(&m.cluster).await {
         Ok(joined) => joined,
         Err(e) => {
@@ -126,7 +129,7 @@ async fn participate(
     let payload = "x".repeat(LOAD.0);
     let (ticks, bulk) = (ch.topic::<u64>(TICKS_TOPIC), ch.topic::<String>(BULK_TOPIC));
     let (mut tick_items, mut bulk_items) = (ticks.subscribe(), bulk.subscribe());
-    let Ok(mut statuses) = ch.store_statuses() else { return };
+    let Some(mut roles) = store_roles(ch) else { return };
     let mut reported_role = "";
     loop {
         tokio::select! {
@@ -163,8 +166,7 @@ async fn participate(
                 Some(_) => {}
                 None => return,
             },
-            Some(status) = statuses.next() => {
-                let role = store::role(ch, &status);
+            Some(role) = roles.next() => {
                 if role != reported_role {
                     reported_role = role;
                     if reports.send(Report::Role { role: role.to_owned() }).await.is_err() {
@@ -196,6 +198,18 @@ async fn participate(
             },
         }
     }
+}
+
+/// Returns this member's role in each status of the store, or `None` if the store cannot be watched.
+#[cfg(feature = "store")]
+fn store_roles(ch: &Channel) -> Option<impl Stream<Item = &'static str>> {
+    let statuses = ch.store_statuses().ok()?;
+    Some(statuses.map(|status| store_terms::role(ch, &status)))
+}
+
+#[cfg(not(feature = "store"))]
+fn store_roles(_ch: &Channel) -> Option<impl Stream<Item = &'static str>> {
+    Some(futures_util::stream::empty())
 }
 
 /// A ticker that runs for a limited time.

@@ -1,6 +1,6 @@
 //! `up`: runs a local cluster for experiments and demonstrations. With UDP and TCP, each member is
 //! a separate process, so killing one is a real crash. In-process members are tasks. Every member
-//! is a replica of the store, in memory.
+//! is a replica of the store, in memory, if the cargo feature `store` is enabled.
 //!
 //! `up-ctl` sends requests, such as to kill or pause a member, over the [`control`] socket. The
 //! [`parent`] process sends `Instruction`s to its members and receives `Report`s from them.

@@ -2,7 +2,7 @@
 
 /// A kind of operation whose duration is recorded.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "metrics"), expect(dead_code))]
+#[cfg_attr(not(all(feature = "metrics", feature = "store")), expect(dead_code))]
 pub(crate) enum Timed<'a> {
     /// An RPC to the named method.
     Rpc(&'a str),

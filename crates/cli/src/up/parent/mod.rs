@@ -10,7 +10,7 @@ use super::{Instruction, Report, ResolvedView};
 use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
 use crate::signals::Signals;
-use crate::{join, output, store};
+use crate::{join, output, store_terms};
 use rgroups::Config;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -327,7 +327,7 @@ impl Parent {
             }
             Report::Role { role } => {
                 m.role = Some(role.clone());
-                if role == store::LEADER {
+                if role == store_terms::LEADER {
                     let text = format!("{name} leads the store");
                     self.print_event("store_leader", json!({"member": name}), &text);
                 }
