@@ -44,7 +44,7 @@ fn mentions(source: &str, invariant: Invariant) -> bool {
 
 #[test]
 fn every_invariant_has_an_oracle_and_a_test() {
-    let mut oracles = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracle"));
+    let mut oracles = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/src/oracle"));
     oracles.retain(|oracle| !oracle.ends_with("catalogue.rs"));
     let mut unchecked = Invariant::ALL.to_vec();
     for oracle in oracles {
