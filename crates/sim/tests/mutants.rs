@@ -18,6 +18,8 @@
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
+use rgroups_sim::explore::{Limits, Scenario, Victim, explore};
+use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::{Profile, RunSpec};
 
@@ -157,4 +159,28 @@ fn stability_that_restarts_prevent_is_detected() {
 fn request_to_an_unlisted_address_is_detected() {
     let run_spec = RunSpec { few_seeds: true, ..RunSpec::new(Profile::Churn, 5) };
     assert!(is_detected_with(Mutant::DiscoveryUnscoped, run_spec));
+}
+
+/// Asserts that exploration finds a tail disagreement, with these faults per run.
+fn assert_explorer_detects(mutant: Mutant, losses: u8, crashes: u8) {
+    let scenario = Scenario { mutant: Some(mutant), ..Scenario::new(Victim::Member) };
+    let limits = Limits { losses, crashes, delays: 0, max_states: None };
+    let found = explore(&scenario, &limits, &mut |_| {});
+    let mut violations = found.counterexamples.iter().flat_map(|c| &c.violations);
+    assert!(violations.any(|v| v.invariant == Invariant::TailAgreement), "{found:?}");
+}
+
+#[test]
+fn explorer_detects_missing_tail_repair() {
+    assert_explorer_detects(Mutant::TailsNotRepaired, 0, 0);
+}
+
+#[test]
+fn explorer_detects_tail_decision_without_reports() {
+    assert_explorer_detects(Mutant::ReportsNotAwaited, 0, 0);
+}
+
+#[test]
+fn explorer_detects_installation_of_a_replaced_view() {
+    assert_explorer_detects(Mutant::ReplacedViewInstalled, 1, 1);
 }

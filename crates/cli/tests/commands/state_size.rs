@@ -8,7 +8,7 @@ use crate::common;
 
 use common::{CommandOutput, Net, Proc, TIMEOUT};
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Read, Write};
+use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,12 +56,20 @@ fn write(file: &Path, provider: u64) {
     write_part(File::create(file).expect("created"), provider, size());
 }
 
-fn write_part(to: File, provider: u64, bytes: u64) {
-    let mut out = BufWriter::with_capacity(1 << 20, to);
-    for n in 0..bytes / 8 {
-        out.write_all(&(n ^ provider << 56).to_be_bytes()).expect("written");
+fn write_part(mut to: File, provider: u64, bytes: u64) {
+    // Without optimization, this loop avoids the calls per word of an iterator and a `BufWriter`.
+    const WORDS: usize = 8192;
+    let mut block = [[0; 8]; WORDS];
+    let (mut index, end) = (0, bytes / 8);
+    while index < end {
+        let mut filled = 0;
+        while filled < WORDS && index < end {
+            block[filled] = (index ^ provider << 56).to_be_bytes();
+            filled += 1;
+            index += 1;
+        }
+        to.write_all(block[..filled].as_flattened()).expect("written");
     }
-    out.flush().expect("written");
 }
 
 fn same_contents(a: &Path, b: &Path) -> bool {

@@ -134,8 +134,8 @@ fn sending_from_the_receive_loop_does_not_hang(kind: Kind) {
 
 fn a_message_of_100_mb_arrives(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
-    let big: Vec<u8> = (0..100_000_000u32).map(|i| (i >> 8) as u8).collect();
-    let big = bytes::Bytes::from(big);
+    let blocks: Vec<_> = (0..100_000_000 / 256).map(|n| [n as u8; 256]).collect();
+    let big = bytes::Bytes::from(blocks.into_flattened());
     let mut b = members.pop().expect("two");
     let a = members.pop().expect("one");
     let Member { ch, mut events } = a;

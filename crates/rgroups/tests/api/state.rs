@@ -69,7 +69,8 @@ fn state_and_later_messages_form_a_gapless_history(kind: Kind) {
 fn large_state_arrives_intact(kind: Kind) {
     let mut members = cluster(&config(kind), 2);
     let (b, mut a) = (members.remove(1), members.remove(0));
-    let large: Bytes = (0..20_000_000u32).map(|n| (n >> 7) as u8).collect::<Vec<u8>>().into();
+    let blocks: Vec<_> = (0..20_000_000 / 128).map(|n| [n as u8; 128]).collect();
+    let large = Bytes::from(blocks.into_flattened());
     let expected = large.clone();
     let provider = thread::spawn(move || {
         while let Some(ev) = next(&mut a.events, STATE_TIMEOUT) {

@@ -14,6 +14,9 @@ fn config(low: &str, top: &str) -> Config {
 
 #[test]
 fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
+    // Decimal numbers shrink to about half.
+    let text = |n: usize| (0..n * n * 20).map(|i| (i * 7919).to_string()).collect::<String>();
+    let texts: Vec<String> = (1..40).map(text).collect();
     for (low, top) in [
         ("<COMPRESS/>", "<FRAG4/>"),
         ("", "<COMPRESS/><FRAG4/>"),
@@ -26,13 +29,12 @@ fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
             let (_b, mut events) = builder("B").connect("test").await.unwrap();
             let a = join(builder("A")).await;
             until(|| size(&a) == 2).await;
-            // Decimal numbers shrink to about half.
-            let text =
-                |n: usize| (0..n * n * 20).map(|i| (i * 7919).to_string()).collect::<String>();
             let sending = async {
-                for n in 1..40 {
-                    a.send(Message::multicast(text(n))).await.unwrap();
-                    a.send(Message::multicast(rgroups::ObjectValue::Str(text(n)))).await.unwrap();
+                for text in &texts {
+                    a.send(Message::multicast(text.clone())).await.unwrap();
+                    a.send(Message::multicast(rgroups::ObjectValue::Str(text.clone())))
+                        .await
+                        .unwrap();
                 }
             };
             let receiving = async {
@@ -40,7 +42,7 @@ fn compressed_messages_beyond_the_credit_arrive_in_every_position() {
                 while received < 78 {
                     if let Event::Message(m) = events.next().await.unwrap() {
                         assert!(
-                            m.text() == Some(&text(1 + received / 2)),
+                            m.text() == Some(&texts[received / 2]),
                             "message {received} differs"
                         );
                         received += 1;

@@ -230,6 +230,3 @@ pub fn node_name(n: usize) -> String {
         _ => format!("N{n}"),
     }
 }
-
-#[cfg(test)]
-mod tests;

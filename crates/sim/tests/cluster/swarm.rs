@@ -1,7 +1,10 @@
 //! Tests of the swarm itself.
 
-use super::*;
 use rgroups_core::plan::Tier;
+use rgroups_sim::swarm::{
+    Action, Configuration, Profile, RunSpec, Stack, Transport, check_packet_size_independence,
+    replay, run, run_seed,
+};
 
 /// Asserts that `seeds` violate no invariant with this fault profile and no optional features.
 fn assert_profile_passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {

@@ -1,0 +1,41 @@
+//! Checks that tail repair passes exploration.
+//! `cargo dev sim explore tail-repair` runs larger searches.
+
+use rgroups_sim::explore::{Exploration, Limits, Scenario, Victim, explore};
+
+/// Allows the given faults per run, with no packet delays and no limit on the number of states.
+fn limits(losses: u8, crashes: u8) -> Limits {
+    Limits { losses, crashes, delays: 0, max_states: None }
+}
+
+/// Runs a search and prints its statistics.
+fn run_search(scenario: &Scenario, limits: &Limits) -> Exploration {
+    let found = explore(scenario, limits, &mut |_| {});
+    println!("{scenario:?}, {limits:?}: {found:?}");
+    found
+}
+
+/// Asserts that the search completes without a violation.
+fn assert_no_violations(victim: Victim, limits: &Limits) -> Exploration {
+    let found = run_search(&Scenario::new(victim), limits);
+    assert!(found.violating_runs == 0, "{:?}", found.counterexamples[0]);
+    assert!(found.complete);
+    found
+}
+
+#[test]
+fn survivors_agree_despite_any_two_lost_packets() {
+    for victim in [Victim::Member, Victim::Coordinator] {
+        let found = assert_no_violations(victim, &limits(2, 0));
+        assert!(found.runs > 100, "{found:?}");
+        assert_eq!(found.agreement_unknown_runs, 0, "every survivor was reachable");
+    }
+}
+
+#[test]
+fn survivors_agree_despite_a_crash_and_a_loss() {
+    for (victim, losses) in [(Victim::Member, 1), (Victim::Coordinator, 0)] {
+        let found = assert_no_violations(victim, &limits(losses, 1));
+        assert_eq!(found.agreement_unknown_runs, 0, "a crashed member is not awaited");
+    }
+}
