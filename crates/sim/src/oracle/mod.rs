@@ -212,9 +212,6 @@ pub(crate) fn is_after(h: &History, phase: Phase, index: usize) -> bool {
 }
 
 #[cfg(test)]
-mod catalogue;
-
-#[cfg(test)]
 pub(crate) mod fixtures {
     //! Helpers that build histories for tests.
 

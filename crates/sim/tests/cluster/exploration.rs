@@ -8,16 +8,11 @@ fn limits(losses: u8, crashes: u8) -> Limits {
     Limits { losses, crashes, delays: 0, max_states: None }
 }
 
-/// Runs a search and prints its statistics.
-fn run_search(scenario: &Scenario, limits: &Limits) -> Exploration {
-    let found = explore(scenario, limits, &mut |_| {});
-    println!("{scenario:?}, {limits:?}: {found:?}");
-    found
-}
-
 /// Asserts that the search completes without a violation.
 fn assert_no_violations(victim: Victim, limits: &Limits) -> Exploration {
-    let found = run_search(&Scenario::new(victim), limits);
+    let scenario = Scenario::new(victim);
+    let found = explore(&scenario, limits, &mut |_| {});
+    println!("{scenario:?}, {limits:?}: {found:?}");
     assert!(found.violating_runs == 0, "{:?}", found.counterexamples[0]);
     assert!(found.complete);
     found

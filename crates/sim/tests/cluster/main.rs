@@ -12,6 +12,7 @@ mod failure_detection;
 mod feedback;
 mod host_faults;
 mod idle;
+mod invariants;
 mod joining;
 mod last_messages;
 mod leaving;

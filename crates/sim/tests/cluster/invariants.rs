@@ -1,6 +1,6 @@
 //! Tests that every [`Invariant`] has an oracle, and a test in which that oracle reports it.
 
-use super::Invariant;
+use rgroups_sim::oracle::Invariant;
 use std::path::{Path, PathBuf};
 
 /// The invariants that the swarm checks itself, because they are not properties of a history.
@@ -44,8 +44,7 @@ fn mentions(source: &str, invariant: Invariant) -> bool {
 
 #[test]
 fn every_invariant_has_an_oracle_and_a_test() {
-    let mut oracles = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/src/oracle"));
-    oracles.retain(|oracle| !oracle.ends_with("catalogue.rs"));
+    let oracles = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracle"));
     let mut unchecked = Invariant::ALL.to_vec();
     for oracle in oracles {
         let (checks, tests) = sources(&oracle);
