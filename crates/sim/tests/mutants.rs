@@ -17,11 +17,17 @@
 //!   it.
 #![cfg(feature = "mutants")]
 
+#[allow(dead_code, reason = "only the `cluster` test uses every helper")]
+#[path = "cluster/state_common.rs"]
+mod state_common;
+
 use rgroups_core::stack::mutants::Mutant;
+use rgroups_sim::cluster::{Cluster, Consumption, Settings};
 use rgroups_sim::explore::{Limits, Scenario, Victim, explore};
 use rgroups_sim::oracle::Invariant;
 use rgroups_sim::swarm;
-use rgroups_sim::swarm::{Profile, RunSpec};
+use rgroups_sim::swarm::{Configuration, Profile, RunSpec, run_configuration, shrink};
+use state_common::{SECOND, by_sender, fetch_results, plan, traffic};
 
 /// Number of seeds within which a mutant must be detected.
 const SEEDS: u64 = 500;
@@ -183,4 +189,41 @@ fn explorer_detects_tail_decision_without_reports() {
 #[test]
 fn explorer_detects_installation_of_a_replaced_view() {
     assert_explorer_detects(Mutant::ReplacedViewInstalled, 1, 1);
+}
+
+/// Returns whether C, which joins with A's state, ends up with the same messages as A.
+fn receives_exact_state(seed: u64, mutant: Option<Mutant>) -> bool {
+    let mut c = Cluster::new(Settings { mutant, ..Settings::new(seed, plan()) });
+    c.form(&["A", "B"]);
+    c.run_for(5 * SECOND);
+    // A consumes slowly, so its response follows the request after a delay.
+    c.consumption("A", Consumption::Rate(200_000));
+    traffic(&mut c, &["A", "B"], SECOND);
+    c.start_with_state("C", 60 * SECOND);
+    traffic(&mut c, &["A", "B"], 2 * SECOND);
+    c.consumption("A", Consumption::Unlimited);
+    assert!(c.run_until(60 * SECOND, |c| !fetch_results(c, "C").is_empty()));
+    c.run_for(20 * SECOND);
+    by_sender(&c, "C") == by_sender(&c, "A")
+}
+
+#[test]
+fn late_snapshot_boundary_is_detected() {
+    let faulty = Some(Mutant::StateCutTooLate);
+    let caught = (1..=SEEDS).find(|seed| !receives_exact_state(*seed, faulty));
+    let seed = caught.expect("the mutant is detected");
+    assert!(receives_exact_state(seed, None), "seed {seed} passes without the mutant");
+}
+
+#[test]
+fn failing_seed_shrinks_to_a_short_failing_script() {
+    let mutant = Some("merge-digest-too-high".into());
+    let run_spec = RunSpec { mutant, ..RunSpec::new(Profile::Partition, 5) };
+    let within = std::time::Duration::from_secs(60);
+    let small =
+        shrink(1, &run_spec, within, &mut |_| {}).expect("seed should fail with the mutant");
+    assert!(small.script.len() < small.drawn / 4, "{:?}", small.script);
+    let part = Configuration::draw(1, &run_spec).selected(&small.selection);
+    let again = run_configuration(&part, false).0.violations;
+    assert_eq!(again, small.violations);
 }

@@ -223,18 +223,4 @@ mod tests {
         assert_eq!(part.script(), [c.script()[0].clone(), c.script()[3].clone()]);
         assert_eq!((part.link.loss, part.drift), (0.0, vec![0, 0, 0]));
     }
-
-    #[cfg(feature = "mutants")]
-    #[test]
-    fn failing_seed_shrinks_to_a_short_failing_script() {
-        let mutant = Some("merge-digest-too-high".into());
-        let run_spec = RunSpec { mutant, ..RunSpec::new(Profile::Partition, 5) };
-        let within = std::time::Duration::from_secs(60);
-        let small =
-            shrink(1, &run_spec, within, &mut |_| {}).expect("seed should fail with the mutant");
-        assert!(small.script.len() < small.drawn / 4, "{:?}", small.script);
-        let part = Configuration::draw(1, &run_spec).selected(&small.selection);
-        let again = run_configuration(&part, false).0.violations;
-        assert_eq!(again, small.violations);
-    }
 }

@@ -206,39 +206,6 @@ fn fetch_tolerates_view_changes_and_requester_crash() {
     assert_states_converge(&mut c, &["A", "B", "D"]);
 }
 
-/// Checks that these tests detect a faulty protocol within 500 seeds.
-#[cfg(feature = "mutants")]
-mod mutant {
-    use super::*;
-    use rgroups_core::stack::mutants::Mutant;
-    use rgroups_sim::cluster::Settings;
-    use state_common::by_sender;
-
-    /// Returns whether C, which joins with A's state, ends up with the same messages as A.
-    fn receives_exact_state(seed: u64, mutant: Option<Mutant>) -> bool {
-        let mut c = Cluster::new(Settings { mutant, ..Settings::new(seed, plan()) });
-        c.form(&["A", "B"]);
-        c.run_for(5 * SECOND);
-        // A consumes slowly, so its response follows the request after a delay.
-        c.consumption("A", Consumption::Rate(200_000));
-        traffic(&mut c, &["A", "B"], SECOND);
-        c.start_with_state("C", 60 * SECOND);
-        traffic(&mut c, &["A", "B"], 2 * SECOND);
-        c.consumption("A", Consumption::Unlimited);
-        assert!(c.run_until(60 * SECOND, |c| !fetch_results(c, "C").is_empty()));
-        c.run_for(20 * SECOND);
-        by_sender(&c, "C") == by_sender(&c, "A")
-    }
-
-    #[test]
-    fn late_snapshot_boundary_is_detected() {
-        let faulty = Some(Mutant::StateCutTooLate);
-        let caught = (1..=500).find(|seed| !receives_exact_state(*seed, faulty));
-        let seed = caught.expect("the mutant is detected");
-        assert!(receives_exact_state(seed, None), "seed {seed} passes without the mutant");
-    }
-}
-
 #[test]
 fn held_back_view_does_not_end_rpc_to_later_joiner() {
     let mut c = cluster(1, &["A", "B", "C"], Link::lan());

@@ -183,7 +183,7 @@ fn foreign_and_malformed_credit_messages_are_ignored() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn granting_twice_is_visible_in_the_accounts() {
+fn double_grant_mutant_is_visible_in_the_accounts() {
     let mut c = cluster(2, 100_000, 0.4);
     c.members[1].stack.enable_mutant(crate::stack::mutants::Mutant::CreditsGrantedTwice);
     c.unicast(0, 1, 60_000, 1);

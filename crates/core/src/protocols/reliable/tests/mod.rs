@@ -297,7 +297,7 @@ fn nakack4_delivers_once_in_order_to_slow_consumers() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn premature_purge_is_detected() {
+fn premature_purge_mutant_is_detected() {
     let mut w = TestGroup::new(1, false);
     for m in &mut w.members {
         m.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
