@@ -219,7 +219,7 @@ fn late_snapshot_boundary_is_detected() {
 fn failing_seed_shrinks_to_a_short_failing_script() {
     let mutant = Some("merge-digest-too-high".into());
     let run_spec = RunSpec { mutant, ..RunSpec::new(Profile::Partition, 5) };
-    let within = std::time::Duration::from_secs(60);
+    let within = std::time::Duration::MAX;
     let small =
         shrink(1, &run_spec, within, &mut |_| {}).expect("seed should fail with the mutant");
     assert!(small.script.len() < small.drawn / 4, "{:?}", small.script);

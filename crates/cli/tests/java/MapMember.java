@@ -127,6 +127,9 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
             put(key, 0);
             say("acknowledged " + key);
         }
+        // BARRIER can drop a state provider's own multicast, which NAKACK2 then delivers only with
+        // that member's next one.
+        remove("absent");
     }
 
     /** Holds back the second fragment of a message until it is opened, as a lack of credit would. */

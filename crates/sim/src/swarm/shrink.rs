@@ -96,7 +96,7 @@ pub fn shrink(
         violations,
         drawn: &drawn,
         invariant,
-        deadline: Instant::now() + within,
+        deadline: Instant::now().checked_add(within),
         runs: 1,
         progress,
     };
@@ -124,8 +124,8 @@ struct Shrinker<'a> {
     /// The smallest selection found that still violates `invariant`.
     best: Selection,
     violations: Vec<Violation>,
-    /// The wall-clock deadline.
-    deadline: Instant,
+    /// The wall-clock deadline, if there is one.
+    deadline: Option<Instant>,
     runs: u64,
     progress: &'a mut dyn FnMut(usize),
 }
@@ -137,7 +137,7 @@ impl Shrinker<'_> {
     }
 
     fn timed_out(&self) -> bool {
-        Instant::now() >= self.deadline
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
     /// Runs `selection`. If it violates the same invariant, adopts it and returns `true`.

@@ -12,7 +12,8 @@ const WITHOUT_ORACLE: [Invariant; 4] = [
 ];
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
+    let entries = std::fs::read_dir(folder).expect("the directory exists");
+    entries.map(|entry| entry.expect("the directory is readable").path()).collect()
 }
 
 /// Returns the checking code and the test code of an oracle, which is a file or a directory.
@@ -21,7 +22,7 @@ fn sources(oracle: &Path) -> (String, String) {
     let mut checks = String::new();
     let mut tests = String::new();
     for file in files {
-        let text = std::fs::read_to_string(&file).unwrap();
+        let text = std::fs::read_to_string(&file).expect("the file is readable");
         match text.split_once("#[cfg(test)]\nmod tests {") {
             _ if file.ends_with("tests.rs") => tests += &text,
             Some((before, after)) => {
