@@ -305,9 +305,12 @@ impl<'a> TailChecker<'a> {
         let hypothetical =
             FlushIncompleteEvent { at: h.entries[p.at].at, since: p.waited_since, of: removed };
         let incomplete = p.incomplete.as_ref().unwrap_or(&hypothetical);
+        let views = h.views_of(p.incarnation);
+        let start = views.iter().find(|(_, v)| v.id == p.from.id).map_or(0, |(i, _)| *i);
         let holds = p.incomplete.is_none()
             || self.deliveries_differ(p, incomplete, peers)
-            || self.missed_rpc(p, incomplete, peers);
+            || peers.iter().any(|q| self.missed_rpc(p, incomplete, q.incarnation, start..q.at))
+            || self.joiner_is_ahead(p, incomplete);
         tally::violates(Invariant::TailWarning, holds, self.exemption(p, incomplete)).then(|| {
             let (name, view) = (h.name(p.incarnation), p.to.id.id);
             let text = format!("{name} raised FlushIncomplete before view {view} without cause");
@@ -315,13 +318,39 @@ impl<'a> TailChecker<'a> {
         })
     }
 
-    /// Returns whether a peer executed, during the view that `p` leaves, a multicast RPC or map change
-    /// of a member that `incomplete` names, and `p` never did.
+    /// Returns whether a joiner of the view that `p` installs has a multicast of a member that
+    /// `incomplete` names, from a view that `p` skips. SEQUENCER reports that it discards those.
+    fn joiner_is_ahead(&self, p: &Transition, incomplete: &FlushIncompleteEvent) -> bool {
+        let h = self.h;
+        if !self.ordered || p.to.is_merge() {
+            return false;
+        }
+        let multicasts = |member| {
+            h.entries_of(member).filter_map(|(i, entry)| match entry.event {
+                EventKind::Delivered { message, from, .. }
+                    if incomplete.of.contains(&from) && h.message(message).to.is_none() =>
+                {
+                    Some((i, message))
+                }
+                _ => None,
+            })
+        };
+        let is_missed = |message| multicasts(p.incarnation).all(|(_, own)| own != message);
+        let mut joiners = p.to.without(&p.from).into_iter().filter_map(|m| h.incarnation_of(m));
+        joiners.any(|joiner| {
+            multicasts(joiner).any(|(i, message)| i < p.at && is_missed(message))
+                || self.missed_rpc(p, incomplete, joiner, 0..p.at)
+        })
+    }
+
+    /// Returns whether `peer` executed, within the history indices `span`, a multicast RPC or map
+    /// change of a member that `incomplete` names, and `p` never did.
     fn missed_rpc(
         &self,
         p: &Transition,
         incomplete: &FlushIncompleteEvent,
-        peers: &[&Transition],
+        peer: Incarnation,
+        span: std::ops::Range<usize>,
     ) -> bool {
         let h = self.h;
         let executed = |member| {
@@ -332,15 +361,10 @@ impl<'a> TailChecker<'a> {
                 _ => None,
             })
         };
-        let start = h
-            .views_of(p.incarnation)
-            .iter()
-            .find(|(_, v)| v.id == p.from.id)
-            .map_or(0, |(i, _)| *i);
         let changes = |member| {
             h.entries_of(member).filter_map(|(i, entry)| match &entry.event {
                 EventKind::Map(MapHistoryEvent::ChangeReceived(author, change))
-                    if i >= start && incomplete.of.contains(author) =>
+                    if i >= span.start && incomplete.of.contains(author) =>
                 {
                     Some((i, (author, change)))
                 }
@@ -348,14 +372,12 @@ impl<'a> TailChecker<'a> {
             })
         };
         let is_missed = |change| changes(p.incarnation).all(|(_, own)| own != change);
-        peers.iter().any(|peer| {
-            changes(peer.incarnation).any(|(i, change)| i < peer.at && is_missed(change))
-                || executed(peer.incarnation).any(|(i, op)| {
-                    (start..peer.at).contains(&i)
-                        && h.calls[rpc_index(op) as usize].to.is_none()
-                        && executed(p.incarnation).all(|(_, own)| own != op)
-                })
-        })
+        changes(peer).any(|(i, change)| i < span.end && is_missed(change))
+            || executed(peer).any(|(i, op)| {
+                span.contains(&i)
+                    && h.calls[rpc_index(op) as usize].to.is_none()
+                    && executed(p.incarnation).all(|(_, own)| own != op)
+            })
     }
 
     /// Returns the members whose multicasts are in the tails that `incomplete` names.
