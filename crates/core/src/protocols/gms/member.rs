@@ -224,7 +224,6 @@ impl Gms {
             cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
         self.respond_to_joiners(view, cx);
-        self.unsuspect_blockers();
         self.update_requests(view, cx);
         self.update_role(view, cx);
         self.release_held_messages(cx);
@@ -254,13 +253,14 @@ impl Gms {
     /// Removes the requests that `view` fulfils. Joiners retry with a new coordinator themselves,
     /// but leavers may be gone before they can, so known leaves are forwarded.
     fn update_requests(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        // No member blocks this view any more, and a suspicion from before a merge says nothing
+        // about a member of another subgroup.
+        for m in core::mem::take(&mut self.blockers).iter().chain(view.reunited.iter()) {
+            self.requests.unsuspect(*m);
+        }
         self.requests.installed(view);
         self.leave_responses.installed(view, cx.now);
         let local = cx.local();
-        // A suspicion from before a merge says nothing about a member of another subgroup.
-        for m in view.reunited.iter() {
-            self.requests.unsuspect(*m);
-        }
         let acting = self.requests.first_surviving(view, None);
         // Drop the queued joiners if another member is now responsible for them, or after a merge.
         // A joiner that waited during the merge may meanwhile have joined another subgroup, and
@@ -273,8 +273,7 @@ impl Gms {
             return;
         }
         if let Some(coordinator) = acting.filter(|_| view.is_merge()) {
-            let leavers: Vec<Uuid> = self.requests.leavers().collect();
-            for leaver in leavers {
+            for leaver in self.requests.leavers() {
                 cx.send_down(payload::leave_request(coordinator, leaver));
             }
         }

@@ -69,10 +69,10 @@ use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
-    AppEvent, Batch, Cx, Digest, Dir, DiscoveryEvent, DropReason, Event, FailureEvent, Flow,
-    FlowEvent, FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun, Operation,
-    Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace, Uuid, VecMap,
-    View, ViewId, attributes,
+    AppEvent, Batch, Cx, Digest, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent,
+    Flow, FlowEvent, FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun,
+    Operation, Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace,
+    Uuid, VecMap, View, ViewId, attributes,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -208,7 +208,7 @@ pub struct Gms {
     /// Joiners in a pending view that this member created. Their responses are sent when it is
     /// installed.
     deferred_joiners: BTreeSet<Uuid>,
-    /// Members that are suspected only because they block the pending view.
+    /// Members that are suspected only because they block the pending view, or have a newer view.
     blockers: BTreeSet<Uuid>,
     /// The merge in which this member currently participates.
     merging: Option<MergeState>,
@@ -484,7 +484,7 @@ impl Protocol for Gms {
                 }
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewBlockedBy(members))) => {
-                self.suspect_blockers(members, cx)
+                self.suspect_blockers(members, Evidence::BlocksView, cx)
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewMissingAt(members))) => {
                 members.iter().for_each(|m| self.send_full_view(*m, None, cx));

@@ -69,20 +69,13 @@ impl Gms {
         Some(view.members.iter().map(|m| (*m, entry(*m))).collect())
     }
 
-    /// Suspects the members that block the pending view, so that a view without them replaces it.
-    pub(super) fn suspect_blockers(&mut self, list: &[Uuid], cx: &mut Cx<'_>) {
+    /// Suspects the members that keep this one from its next view, until it installs a view.
+    /// Failure detection does not know of these suspicions, so it would never withdraw them.
+    pub(super) fn suspect_blockers(&mut self, list: &[Uuid], why: Evidence, cx: &mut Cx<'_>) {
         self.blockers.extend(list.iter().filter(|m| !self.requests.is_departing(**m)));
-        let (by, why) = (cx.local(), Evidence::BlocksView);
         let accused: Vec<Suspicion> =
-            list.iter().map(|m| Suspicion { member: *m, by, why }).collect();
+            list.iter().map(|m| Suspicion { member: *m, by: cx.local(), why }).collect();
         self.suspect(&accused, cx);
-    }
-
-    /// Withdraws the suspicions of members that blocked a view, now that one has been installed.
-    pub(super) fn unsuspect_blockers(&mut self) {
-        for m in core::mem::take(&mut self.blockers) {
-            self.requests.unsuspect(m);
-        }
     }
 
     /// Releases the messages that were held for the view change, once the view is installed and the

@@ -6,9 +6,7 @@
 //! when an unknown sender's message arrives, and then requests the view.
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
-use crate::{Cx, Query, Uuid};
-use crate::{Evidence, Suspicion};
-use alloc::vec::Vec;
+use crate::{Cx, Evidence, Query, Uuid};
 use core::time::Duration;
 
 /// Delay before the first request. Evidence of a view can arrive while its announcement is in
@@ -66,10 +64,8 @@ impl Gms {
         let is_blocked = !suspects.is_empty() || cx.group().calls_pending;
         let limit = if is_blocked { MAX_TIME_BEHIND_WHILE_BLOCKED } else { MAX_TIME_BEHIND };
         if now.since(*self.recovery.behind_since.get_or_insert(now)) >= limit {
-            let suspicion =
-                |m: &Uuid| Suspicion { member: *m, by: cx.local(), why: Evidence::NewerView };
-            let others: Vec<Suspicion> = cx.group().members().iter().map(suspicion).collect();
-            self.suspect(&others, cx);
+            let members = cx.group().members().to_vec();
+            self.suspect_blockers(&members, Evidence::NewerView, cx);
         }
     }
 
