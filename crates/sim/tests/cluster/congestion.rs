@@ -312,6 +312,27 @@ fn transfer_completes_over_a_path_that_drops_large_packets() {
 }
 
 #[test]
+fn unreliable_multicast_arrives_once_while_ip_multicast_fails_and_recovers() {
+    let link = Link::ethernet(1_000, 256_000);
+    let mut c = group(1, link, &["A", "B", "C"]);
+    c.drop_multicasts();
+    transfer(&mut c, &["A"], &Outgoing::new(None, 100_000), MEGABYTE, "C");
+    c.run_for(3_000 * MS);
+    for has_recovered in [false, true] {
+        if has_recovered {
+            c.end_all_faults(link);
+        }
+        assert_eq!(gauge(&c, "A", "members_without_multicast"), 2);
+        let seen = c.history().entries.len();
+        c.send("A", &Outgoing { unreliable: true, ..Outgoing::new(None, 100) });
+        c.run_for(50 * MS);
+        let events = c.history().entries[seen..].iter().map(|entry| &entry.event);
+        let deliveries = events.filter(|event| matches!(event, EventKind::Delivered { .. }));
+        assert_eq!(deliveries.count(), 3, "recovered: {has_recovered}");
+    }
+}
+
+#[test]
 fn crashed_receiver_does_not_block_queued_multicasts() {
     let mut c = group(1, Link::ethernet(100, 256_000), &["A", "B", "C"]);
     let message = Outgoing::new(None, 1_000);

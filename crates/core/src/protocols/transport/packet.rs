@@ -45,6 +45,13 @@ impl Packet {
         });
     }
 
+    /// Returns whether the packet has data without a seqno, of which a receiver would deliver every
+    /// copy.
+    pub(super) fn has_unreliable_data(&self) -> bool {
+        let mut messages = self.frame.content.individual().iter();
+        messages.any(|m| m.priority == Priority::Data && m.has(wire::Flags::NO_RELIABILITY))
+    }
+
     /// Returns the bytes of the datagram.
     pub(super) fn encode(&self, cx: &Cx<'_>) -> Bytes {
         let (src, group) = (Address::from(cx.local()), cx.group());

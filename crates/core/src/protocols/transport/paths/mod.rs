@@ -23,7 +23,7 @@ mod receiver;
 mod reordering;
 mod rtt;
 
-use super::bundler::{Content, Target};
+use super::bundler::Target;
 use super::packet::Packet;
 use crate::SocketLimits;
 use crate::stack::net::Route;
@@ -32,6 +32,7 @@ use crate::types::capabilities::is_rgroups;
 use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid, VecMap};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
 use mtu::{BASE_SIZE, MtuDiscovery};
 use path::Path;
@@ -65,6 +66,11 @@ impl TrafficKind {
             TrafficKind::Unicast => TrafficKind::Multicast,
         }
     }
+}
+
+/// Returns the known physical addresses of `members`.
+fn addresses_of(members: &[Uuid], cx: &Cx<'_>) -> Vec<SocketAddr> {
+    members.iter().filter_map(|m| cx.address_of(*m)).collect()
 }
 
 /// The paths to all peers. A destination (`dest`) of `None` is the group.
@@ -324,12 +330,9 @@ impl Paths {
     fn emit(&mut self, dest: Option<Uuid>, mut packet: Packet, cx: &mut Cx<'_>) {
         if self.link_size.is_some() && packet.frame.size > self.base_size {
             let is_retransmission = |m: &Message| m.priority == Priority::Retransmission;
-            let after_loss = match &packet.frame.content {
-                Content::Messages(messages) => messages.iter().any(is_retransmission),
-                Content::Run(..) => false,
-            };
+            let after_loss = packet.frame.content.individual().iter().any(is_retransmission);
             if (after_loss || packet.frame.size > self.datagram_size)
-                && self.check_size(dest, &packet, after_loss, cx)
+                && self.check_size(dest, &mut packet, after_loss, cx)
             {
                 return;
             }
@@ -343,9 +346,11 @@ impl Paths {
             None => self.multicast_queue.sent.packets += 1,
         }
         if packet.route == Route::Multicast && !self.unicast_receivers.is_empty() {
-            let addresses = &cx.group().addresses;
-            let copies = self.unicast_receivers.iter().filter_map(|m| addresses.physical(*m));
-            packet.route = Route::MulticastAndPeers(copies.collect());
+            // A member that gets a copy may receive the IP multicast too.
+            packet.route = match packet.has_unreliable_data() {
+                true => Route::Peers(addresses_of(&self.receivers, cx)),
+                false => Route::MulticastAndPeers(addresses_of(&self.unicast_receivers, cx)),
+            };
         }
         packet.emit(cx);
     }

@@ -91,6 +91,11 @@ impl MtuDiscovery {
         self.failed.is_some()
     }
 
+    /// Returns whether the path is known to carry the largest datagram of the local interface.
+    pub(super) fn fills_link(&self) -> bool {
+        self.confirmed == self.link_size
+    }
+
     /// Returns, once, the size whose failure has revealed a black hole.
     pub(super) fn take_failure(&mut self) -> Option<usize> {
         self.unreported_failure.take()

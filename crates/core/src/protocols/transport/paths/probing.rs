@@ -6,7 +6,7 @@
 use super::mtu::{MtuDiscovery, SizeProbe};
 use super::path::MulticastRoute;
 use super::probe::{Probe, Report, Segment};
-use super::{PROBE_TIMER, Paths, TrafficKind};
+use super::{PROBE_TIMER, Paths, TrafficKind, addresses_of};
 use crate::protocols::transport::packet::Packet;
 use crate::stack::app::NetworkNotice;
 use crate::stack::net::Route;
@@ -66,13 +66,10 @@ impl Paths {
 
     fn send_probe(&mut self, probe: Probe, dest: Option<Uuid>, body: Body, cx: &mut Cx<'_>) {
         let request = self.request(probe, dest, body, cx);
-        let addresses = &cx.group().addresses;
         let route = match dest {
-            Some(member) => addresses.physical(member).map(Route::Peer),
+            Some(member) => cx.address_of(member).map(Route::Peer),
             None if self.ip_multicast => Some(Route::Multicast),
-            None => Some(Route::Peers(
-                self.receivers.iter().filter_map(|m| addresses.physical(*m)).collect(),
-            )),
+            None => Some(Route::Peers(addresses_of(&self.receivers, cx))),
         };
         if let Some(route) = route {
             self.emit(dest, Packet::single(route, request, cx), cx);
@@ -285,23 +282,32 @@ impl Paths {
 
     /// Handles a packet that exceeds the confirmed datagram size, or that retransmits messages and
     /// exceeds the base size. Starts path MTU discovery, and sends the packet in segments to the
-    /// members whose path would drop it. Returns whether that leaves no other recipient.
+    /// members whose path may drop it. Returns whether that leaves no other recipient.
     #[inline(never)]
     pub(super) fn check_size(
         &mut self,
         dest: Option<Uuid>,
-        packet: &Packet,
+        packet: &mut Packet,
         after_loss: bool,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let mut all_served = true;
+        let mut unserved = Vec::new();
         for member in self.recipients(dest) {
             self.search_mtu(member, after_loss, cx);
-            let mtu = self.path(member, cx).mtu.as_ref();
-            let is_dropped = mtu.is_some_and(|m| m.is_black_hole() && packet.frame.size > m.size());
-            all_served &= is_dropped && self.send_segments(member, packet.encode(cx), cx);
+            let mtu = self.path(member, cx).mtu.as_ref().filter(|m| packet.frame.size > m.size());
+            // Segments turn a multicast into a copy per member, so they need a known failure. A unicast
+            // gets them unless the path is known to carry full-sized IP fragments.
+            let may_be_dropped =
+                mtu.is_some_and(|m| m.is_black_hole() || dest.is_some() && !m.fills_link());
+            if !(may_be_dropped && self.send_segments(member, packet.encode(cx), cx)) {
+                unserved.push(member);
+            }
         }
-        all_served
+        // The whole packet may also reach a member that got the segments.
+        if dest.is_none() && unserved.len() < self.receivers.len() && packet.has_unreliable_data() {
+            packet.route = Route::Peers(addresses_of(&unserved, cx));
+        }
+        unserved.is_empty()
     }
 
     /// Sends an encoded packet in segments of the base size. Returns `false` if the cluster name
