@@ -3,7 +3,7 @@ use crate::file::Directory;
 use rgroups_core::Uuid;
 use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, PeerRecord};
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -169,6 +169,13 @@ fn cleanup_spares_a_running_member_outside_the_view() {
     };
     assert_eq!(owners_after_lookup(Duration::ZERO), [1, 2]);
     drop(listener);
+    // A process that another test spawns holds a copy of the socket until it calls `exec`.
+    for _ in 0..100 {
+        if TcpStream::connect(running.address).is_err() {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
     assert_eq!(owners_after_lookup(Duration::MAX), [1, 2]);
     assert_eq!(owners_after_lookup(Duration::ZERO), [1]);
 }
