@@ -124,6 +124,7 @@ pub(super) struct State {
     pub(super) messages: BTreeSet<MessageId>,
     /// Whether its providers had subscribed from the start and seen no gap.
     pub(super) is_complete: bool,
+    pub(super) arrived: Time,
 }
 
 impl Reader {

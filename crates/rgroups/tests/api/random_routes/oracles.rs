@@ -199,14 +199,28 @@ fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
     }
 }
 
+/// Returns the bytes that were published on the topic of `reader` while it awaited its state.
+fn published_during_fetch(history: &History, reader: &Reader) -> usize {
+    if !reader.description.starts_with("Replica") {
+        return 0;
+    }
+    let fetch = reader.start..reader.state.as_ref().map_or(reader.end, |state| state.arrived);
+    let on_topic = history.messages.iter().filter(|m| m.route == reader.route);
+    on_topic.filter(|m| fetch.contains(&m.accepted)).map(|m| m.size).sum()
+}
+
 fn check_gauges(history: &History, report: &mut Report) {
     // Limit: memory of an excluded receiver.
     if history.last_separation.is_some() {
         return;
     }
     // Each sender has multicast and unicast credit, and may overdraw both once.
-    let limit = (history.members.len() * 4 * history.settings.max_credits) as u64;
+    let credit = history.members.len() * 4 * history.settings.max_credits;
     for (index, member) in history.members.iter().enumerate() {
+        // Limit: buffering during `fetch_state`.
+        let readers = history.readers.iter().filter(|reader| reader.member == index);
+        let buffered: usize = readers.map(|reader| published_during_fetch(history, reader)).sum();
+        let limit = (credit + buffered) as u64;
         let peak = member.peak_unconsumed_bytes;
         report.expect("unconsumed-bytes", peak <= limit, || {
             format!("M{index} held {peak} bytes, more than {limit}")

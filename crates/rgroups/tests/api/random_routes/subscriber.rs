@@ -230,8 +230,8 @@ impl Subscriber {
         if !messages.is_empty() {
             app.count("state with messages");
         }
-        app.shared().history.readers[self.worker.reader].state =
-            Some(State { messages, is_complete });
+        let state = State { messages, is_complete, arrived: app.now() };
+        app.shared().history.readers[self.worker.reader].state = Some(state);
     }
 
     fn provide_state(&self, request: StateRequest) {
