@@ -11,6 +11,7 @@ use rgroups::rpc::CallOptions;
 use rgroups::{AckOptions, Channel, Message, block_on};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
@@ -47,6 +48,15 @@ async fn interleave(sender: &Channel, send_small: impl AsyncFn()) {
     assert!(busy.publish_and_wait_with(&large, options).await.expect("published").is_complete());
 }
 
+/// Waits until `count` messages are queued. An RPC response can overtake the last of them.
+fn wait_for_unread(channel: &Channel, count: u64) {
+    let deadline = Instant::now() + TIMEOUT;
+    while channel.gauges().events_queued < count {
+        assert!(Instant::now() < deadline, "expected {count} messages: {:?}", channel.gauges());
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn small_unread_messages_do_not_keep_receive_buffers_alive() {
     between_topic_messages();
@@ -74,8 +84,8 @@ fn between_rpc_responses(kind: Kind) {
     block_on(run(false));
     let before = LIVE_BYTES.load(Relaxed);
     block_on(run(true));
+    wait_for_unread(caller, 800);
     let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
-    assert!(caller.gauges().events_queued >= 800);
     assert!(growth < 4_000_000, "{kind:?}: {growth} bytes");
 }
 
@@ -95,8 +105,8 @@ fn between_topic_messages() {
             sender.topic::<u8>("quiet").publish(&1).await.expect("published");
             sender.send(Message::multicast("x")).await.expect("sent");
         }));
+        wait_for_unread(&members[1].ch, 1_600);
         let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
-        assert!(members[1].ch.gauges().events_queued >= 1_600);
         assert!(growth < 4_000_000, "{kind:?}: {growth} bytes");
         for member in members {
             drop(member.events);
