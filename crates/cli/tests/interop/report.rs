@@ -88,8 +88,28 @@ const CONCURRENT_CLOSE_MESSAGES: [(&str, &str, &str); 3] = [
 const FORWARDED_EARLY: (&str, &str) =
     ("non-coord; dropping FORWARD", "a message reached the next sequencer before its view did");
 
+/// Java's NAKACK4 logs this warning when an acknowledgement arrives just after the view that removes
+/// its sender. It also does so between two Java members.
+const LATE_ACK: (&str, &str) = ("JGRP000293", "an acknowledgement from a departed member");
+
 /// The Java exception for a read from a stream that was closed concurrently.
 const STREAM_CLOSED: &str = "java.io.IOException: Stream closed";
+
+/// Returns whether `lines[index]` is a [`LATE_ACK`] whose sender the logging member has removed.
+fn is_late_ack(lines: &[String], index: usize) -> bool {
+    let line = &lines[index];
+    if !line.contains(LATE_ACK.0) {
+        return false;
+    }
+    let sender = line.split([' ', ',']).skip_while(|word| *word != "from").nth(1);
+    // The application prints a view after NAKACK4 has installed it, so the warning can come first.
+    let is_view = |line: &&String| line.starts_with("view ");
+    let view = lines[index..].iter().find(is_view).or(lines.iter().rfind(is_view));
+    match (sender, view) {
+        (Some(sender), Some(view)) => !view.split([' ', ',']).any(|member| member == sender),
+        _ => false,
+    }
+}
 
 /// Counts the warnings by kind. Panics on an unexpected error, warning or exception.
 pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
@@ -110,6 +130,7 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
             });
             let known = KNOWN_WARNINGS.iter().find(|k| !error && line.contains(k.0));
             let known = known.or(Some(&FORWARDED_EARLY).filter(|k| java && line.contains(k.0)));
+            let known = known.or(is_late_ack(&lines, i).then_some(&LATE_ACK));
             let kind = closing.map(|k| k.2).or(known.map(|k| k.1)).unwrap_or_else(|| {
                 let around = &lines[i.saturating_sub(5)..lines.len().min(i + 20)];
                 panic!("{} logged:\n{line}\namong\n{}", p.name, around.join("\n"))
@@ -120,4 +141,15 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
         }
     }
     kinds
+}
+
+#[test]
+fn only_a_departed_member_may_acknowledge_late() {
+    let warning = "WARNING JGRP000293: J2: received ACK(10,001) from J1, but ...";
+    let accepts =
+        |before: &str, after: &str| is_late_ack(&[before, warning, after].map(String::from), 1);
+    assert!(accepts("view 5 J1,J2", "view 6 J2"));
+    assert!(accepts("view 6 J2", ""));
+    assert!(!accepts("view 5 J1,J2", ""));
+    assert!(!accepts("view 4 R1,J1,J2", "view 5 J1,J2"));
 }
