@@ -5,7 +5,7 @@ use crate::test_group::TestGroup;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Time that a sender waits before it requests credit (`max_block_time` of MFC and UFC).
+/// Time that a JGroups sender waits before it requests credit (`max_block_time` of MFC and UFC).
 const MAX_BLOCK_TIME: Duration = Duration::from_millis(500);
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -54,6 +54,26 @@ fn rust_sender_with_less_credit_stalls_only_initially() {
                 "{protocol} waits for {average:?} on average"
             );
         }
+    }
+}
+
+/// The early credit requests of a sender with less credit must not defeat flow control.
+#[test]
+#[ignore = "needs JGroups"]
+fn rust_sender_with_less_credit_blocks_on_a_stopped_consumer() {
+    for transport in ["udp", "tcp"] {
+        let (java, rust) = pair(transport, 4_000_000, 2_000_000);
+        load(&rust, &java, 1);
+        java.request("pause");
+        // Three times the sender's credit.
+        let messages = 6_000_000 / SIZE;
+        let command = format!("ucastn J {messages} {SIZE}");
+        java.send_line(&format!("expect unicast R {}", MESSAGES + messages));
+        rust.send_line(&command);
+        let has_sent_all = rust.prints(&format!("^done {command}$"), Duration::from_secs(12));
+        assert!(!has_sent_all, "{transport}: the sender ignored a member that does not consume");
+        java.send_line("resume");
+        java.expect_any(&format!("^got unicast R {} ", MESSAGES + messages), LOAD_TIMEOUT);
     }
 }
 

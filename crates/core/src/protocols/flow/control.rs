@@ -28,13 +28,11 @@ use core::time::Duration;
 /// The time for which a message is blocked before the application is notified.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
+/// The flags of a grant or a credit request that overtakes data.
+pub(super) const EXPEDITED: Flags = Flags::OOB.union(Flags::DONT_BUNDLE);
+
 /// Timer for credit requests, `Blocked` events and exclusions.
 const TICK: TimerKey = TimerKey(0);
-
-/// Timer for recomputing the cap on a credit request: the bytes that a JGroups member has received
-/// and not granted back.
-const RECHECK_REQUEST_CAP: TimerKey = TimerKey(2);
-const REQUEST_CAP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Timer for checking whether a credit request that is still pending shows that an earlier grant
 /// was lost, in which case the credit is granted again.
@@ -190,7 +188,6 @@ impl Protocol for FlowControl {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             RESYNC => return self.resynchronise(cx),
-            RECHECK_REQUEST_CAP => return self.send_all_queued(cx),
             REMIND => return self.remind(cx),
             _ => {}
         }
@@ -520,19 +517,17 @@ impl FlowControl {
         for m in self.blockers(dest, local) {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
-            let request_cap = self.request_cap(m, cx);
             let limits = self.settings.limits;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
             if cx.group().uses_routes {
                 a.outgoing.request_eagerly();
             }
-            let Some(bytes) = a.outgoing.request(need, due.is_some(), request_cap, &limits) else {
-                if request_cap.is_some() && cx.armed(RECHECK_REQUEST_CAP).is_none() {
-                    cx.arm(RECHECK_REQUEST_CAP, cx.now + REQUEST_CAP_INTERVAL);
-                }
-                continue;
-            };
-            granted_to_self |= self.request_credit(m, bytes, cx);
+            // A JGroups member handles an ordered request only when its application has consumed
+            // the earlier batches of unicasts. The send window bounds multicasts instead.
+            let is_ordered = dest.is_some() && a.outgoing.requests_refill();
+            let flags = if is_ordered { Flags::empty() } else { EXPEDITED };
+            let Some(bytes) = a.outgoing.request(need, due.is_some(), &limits) else { continue };
+            granted_to_self |= self.request_credit(m, bytes, flags, cx);
             // A member that has missed the last multicasts without noticing would wrongly conclude
             // from the request that its grant was lost. A reminder makes it request them.
             if dest.is_none() && m != local {

@@ -69,6 +69,7 @@ impl Account {
     /// Resets the state learned from requests when the account continues in a new view.
     pub(super) fn enter_view(&mut self) {
         self.outgoing.requests_eagerly = false;
+        self.outgoing.refilled_at = 0;
         self.incoming.learned_threshold = None;
     }
 
@@ -85,6 +86,8 @@ pub(super) struct Outgoing {
     balance: u64,
     /// Total cost of all messages sent.
     charged: u64,
+    /// The value of `charged` at the last [refill](Outgoing::requests_refill).
+    refilled_at: u64,
     /// Bytes requested and not yet granted; 0 if no request is pending.
     requested_bytes: u64,
     /// Set once a request was granted in full, which suggests that the peer does not grant soon
@@ -131,6 +134,11 @@ impl Outgoing {
     /// Adds a grant. The balance is capped at the maximum, even if grants are duplicated.
     pub(super) fn credit(&mut self, amount: u64, limits: &CreditLimits) {
         self.balance = self.balance.saturating_add(amount).min(limits.max);
+        if self.grants_unconditionally && amount > limits.max.max(self.requested_bytes) {
+            // This grant answers no request. The peer's grant threshold exceeds this sender's
+            // credit, and was reached only because a request overtook data.
+            return;
+        }
         if self.requested_bytes > 0 {
             self.requested_bytes = self.requested_bytes.saturating_sub(amount);
             self.requests_eagerly |= self.requested_bytes == 0;
@@ -141,10 +149,10 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether the next request must be capped at the bytes that the peer has received and
-    /// not granted back. This applies to early requests to a JGroups peer, which grants any
-    /// requested amount, so that asking for more would defeat flow control.
-    pub(super) fn needs_request_cap(&self) -> bool {
+    /// Returns whether the next request is a *refill*: an eager request to a JGroups peer, for the
+    /// bytes charged since the previous refill. That peer grants any amount, so asking for the same
+    /// bytes twice would defeat flow control.
+    pub(super) fn requests_refill(&self) -> bool {
         self.grants_unconditionally && self.requests_eagerly && self.requested_bytes == 0
     }
 
@@ -153,25 +161,22 @@ impl Outgoing {
     ///
     /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
     /// peer is not expected to grant without one: either this sender has too much credit left for
-    /// the peer's grant threshold to be reached, or the peer has needed a request before. If
-    /// [`Outgoing::needs_request_cap`], `request_cap` is the amount that the peer has received and
-    /// not granted back.
-    pub(super) fn request(
-        &mut self,
-        need: u64,
-        due: bool,
-        request_cap: Option<u64>,
-        limits: &CreditLimits,
-    ) -> Option<u64> {
+    /// the peer's grant threshold to be reached, or the peer has needed a request before.
+    pub(super) fn request(&mut self, need: u64, due: bool, limits: &CreditLimits) -> Option<u64> {
         let shortfall = need.checked_sub(self.balance).filter(|n| *n > 0)?;
         let below_grant_threshold = self.balance > limits.min;
-        let is_eager = self.requests_eagerly && request_cap.is_none_or(|taken| taken >= shortfall);
+        let used = limits.max - self.balance;
+        let refill = self.requests_refill().then(|| used.min(self.charged - self.refilled_at));
+        let is_eager = self.requests_eagerly && refill.is_none_or(|bytes| bytes >= shortfall);
         let at_once = self.requested_bytes == 0 && (is_eager || below_grant_threshold);
         if !(due || at_once) {
             return None;
         }
         let least = if due || below_grant_threshold { 0 } else { self.min_eager_request };
-        self.requested_bytes = request_cap.unwrap_or(least).max(shortfall);
+        if refill.is_some() {
+            self.refilled_at = self.charged;
+        }
+        self.requested_bytes = refill.unwrap_or(least).max(shortfall);
         Some(self.requested_bytes)
     }
 }

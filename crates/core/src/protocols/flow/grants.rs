@@ -9,7 +9,7 @@
 //! [overdraft]: crate::protocols::flow::credits
 //! [receipt]: crate::Receipt
 
-use super::control::{FlowControl, RESYNC};
+use super::control::{EXPEDITED, FlowControl, RESYNC};
 use super::credits::{Account, AckState};
 use crate::stack::query::{WindowGauge, WindowKind};
 use crate::types::capabilities;
@@ -119,9 +119,9 @@ impl FlowControl {
         if let Some(a) = self.accounts.get_mut(&m) {
             a.incoming.grants = AckState::SeqnoUnknown;
         }
-        self.send_control(m, FcHeader::Replenish, bytes, cx);
+        self.send_control(m, FcHeader::Replenish, bytes, EXPEDITED, cx);
         if cx.mutant(Mutant::CreditsGrantedTwice) {
-            self.send_control(m, FcHeader::Replenish, bytes, cx);
+            self.send_control(m, FcHeader::Replenish, bytes, EXPEDITED, cx);
         }
         false
     }
@@ -138,25 +138,14 @@ impl FlowControl {
         }
     }
 
-    /// Returns the bytes that `m` has received from this member and not granted back, or `None`
-    /// unless `m` is a JGroups member whose requests must be limited to that amount. A unicast
-    /// counts as received once it is acknowledged. Multicasts are not acknowledged, so all that
-    /// were sent count as received. That is safe because the send window
-    /// (`FlowEvent::SendWindowStatus`) limits how many can be outstanding.
-    pub(super) fn request_cap(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
-        let a = self.accounts.get(&m).filter(|a| a.outgoing.needs_request_cap())?;
-        let used = self.settings.limits.max.saturating_sub(a.outgoing.balance());
-        let open = match self.pool {
-            Pool::Unicast => windows(cx)
-                .find(|w| w.peer == m && w.kind == WindowKind::UnicastSend)
-                .map_or(0, |w| w.bytes),
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => 0,
-        };
-        Some(used.saturating_sub(open))
-    }
-
     /// Requests credit from `m`. Returns true if `m` is this member and granted some.
-    pub(super) fn request_credit(&mut self, m: Uuid, bytes: u64, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn request_credit(
+        &mut self,
+        m: Uuid,
+        bytes: u64,
+        flags: Flags,
+        cx: &mut Cx<'_>,
+    ) -> bool {
         cx.trace(|| Trace::CreditRequested { of: m, pool: self.pool, bytes });
         self.counters.requests_sent += 1;
         if m == cx.local() {
@@ -165,7 +154,7 @@ impl FlowControl {
         if let Some(a) = self.accounts.get_mut(&m) {
             a.requests = AckState::SeqnoUnknown;
         }
-        self.send_control(m, FcHeader::CreditRequest, bytes, cx);
+        self.send_control(m, FcHeader::CreditRequest, bytes, flags, cx);
         false
     }
 
@@ -234,10 +223,17 @@ impl FlowControl {
     }
 
     /// Sends a credit message. Its body is a long; it is out of band, unbundled and never charged.
-    fn send_control(&mut self, to: Uuid, kind: FcHeader, bytes: u64, cx: &mut Cx<'_>) {
+    fn send_control(
+        &mut self,
+        to: Uuid,
+        kind: FcHeader,
+        bytes: u64,
+        flags: Flags,
+        cx: &mut Cx<'_>,
+    ) {
         let amount = i64::try_from(bytes).unwrap_or(i64::MAX);
         let msg = wire::Message::unicast(to, Body::Long(amount))
-            .with_flags(Flags::OOB | Flags::DONT_BUNDLE)
+            .with_flags(flags)
             .with_header(self.id, Header::Fc(kind));
         cx.send_down(msg);
     }

@@ -94,7 +94,7 @@ impl Pair {
             self.request_at = None;
             self.transmit(Packet::Data(size));
         }
-        if let Some(amount) = self.sender.outgoing.request(self.head(), due, None, &LIMITS) {
+        if let Some(amount) = self.sender.outgoing.request(self.head(), due, &LIMITS) {
             self.transmit(Packet::Request(amount));
         }
         if due {
@@ -407,49 +407,69 @@ fn pending_request_is_granted_as_overdraft() {
 fn request_waits_for_block_time_unless_peer_is_late() {
     let mut a = account();
     a.outgoing.spend(9_000);
-    assert_eq!(a.outgoing.request(2_000, false, None, &LIMITS), None);
-    assert_eq!(a.outgoing.request(2_000, true, None, &LIMITS), Some(1_000));
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
+    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(1_000));
     a.outgoing.credit(1_000, &LIMITS);
     a.outgoing.spend(2_000);
-    assert_eq!(
-        a.outgoing.request(2_000, false, None, &LIMITS),
-        Some(2_000),
-        "granted in full before"
-    );
-    assert_eq!(a.outgoing.request(2_000, false, None, &LIMITS), None, "once");
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(2_000), "granted in full before");
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None, "once");
 }
 
 /// Returns the account with a JGroups member whose unprompted grants come too late.
 fn late_java_receiver() -> Account {
     let mut a = Account::new(&LIMITS, 1, false);
     a.outgoing.spend(10_000);
-    assert_eq!(a.outgoing.request(2_000, true, None, &LIMITS), Some(2_000));
+    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(2_000));
     a.outgoing.credit(2_000, &LIMITS);
     a.outgoing.spend(2_000);
-    assert!(a.outgoing.needs_request_cap());
+    assert!(a.outgoing.requests_refill());
     a
 }
 
 #[test]
-fn late_jgroups_receiver_is_asked_for_all_received_bytes() {
+fn late_jgroups_receiver_is_asked_for_all_used_credit() {
     let mut a = late_java_receiver();
-    assert_eq!(a.outgoing.request(2_000, false, Some(9_000), &LIMITS), Some(9_000));
-    a.outgoing.credit(9_000, &LIMITS);
-    assert_eq!(a.outgoing.balance(), 9_000);
+    for _ in 0..3 {
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+        a.outgoing.credit(10_000, &LIMITS);
+        a.outgoing.spend(10_000);
+    }
 }
 
 #[test]
 fn stalled_jgroups_receiver_is_asked_once_per_block_time() {
     let mut a = late_java_receiver();
-    assert_eq!(a.outgoing.request(2_000, false, Some(1_999), &LIMITS), None);
-    assert_eq!(a.outgoing.request(2_000, true, Some(1_999), &LIMITS), Some(2_000));
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+    for _ in 0..3 {
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
+        assert!(!a.outgoing.requests_refill());
+        assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(2_000));
+        a.outgoing.credit(2_000, &LIMITS);
+        a.outgoing.spend(2_000);
+        // The earlier refills still wait at the receiver, so this one covers only the new bytes.
+        assert!(a.outgoing.requests_refill());
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(2_000));
+    }
+}
+
+#[test]
+fn jgroups_grant_above_the_maximum_does_not_stop_eager_requests() {
+    for grants in [[10_000, 12_000], [12_000, 10_000]] {
+        let mut a = late_java_receiver();
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+        for bytes in grants {
+            a.outgoing.credit(bytes, &LIMITS);
+        }
+        a.outgoing.spend(10_000);
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000), "{grants:?}");
+    }
 }
 
 #[test]
 fn unprompted_jgroups_grant_stops_eager_requests() {
     let mut a = late_java_receiver();
     a.outgoing.credit(6_000, &LIMITS);
-    assert!(!a.outgoing.needs_request_cap());
+    assert!(!a.outgoing.requests_refill());
 }
 
 #[test]
@@ -490,12 +510,12 @@ fn request_that_overtakes_data_does_not_cause_a_grant_per_message() {
 fn eager_sender_does_not_request_credit_per_message() {
     let mut sender = Account::new(&LIMITS, 0, true).outgoing;
     sender.spend(LIMITS.max);
-    assert_eq!(sender.request(200, true, None, &LIMITS), Some(200));
+    assert_eq!(sender.request(200, true, &LIMITS), Some(200));
     let mut requests = 0;
     for _ in 0..100 {
         sender.credit(200, &LIMITS);
         sender.spend(200);
-        requests += sender.request(200, false, None, &LIMITS).iter().count();
+        requests += sender.request(200, false, &LIMITS).iter().count();
     }
     assert!((1..=15).contains(&requests), "{requests}");
 }
