@@ -45,7 +45,8 @@ struct Pair {
 
 impl Pair {
     fn new(seed: u64, faults: Faults) -> Self {
-        let account = || Account::new(&LIMITS, 1, false);
+        let both_rgroups = seed.is_multiple_of(2);
+        let account = || Account::new(&LIMITS, 1, both_rgroups);
         Self {
             rng: Rng::new(seed),
             now: Time::ZERO,
@@ -405,7 +406,7 @@ fn pending_request_is_granted_as_overdraft() {
 
 #[test]
 fn request_waits_for_block_time_unless_peer_is_late() {
-    let mut a = account();
+    let mut a = Account::new(&LIMITS, 1, true);
     a.outgoing.spend(9_000);
     assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
     assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(1_000));
