@@ -3,7 +3,7 @@
 use super::history::{Call, Grant, History, Record, Tick};
 use crate::simulated::{ms, secs};
 use rgroups::testing::{Host, TestNet};
-use rgroups::{Channel, CoordinationErrorKind, MapEvent, StoreId};
+use rgroups::{Channel, CoordinationErrorKind, MapEvent, StoreId, StoreStatus};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -417,10 +417,7 @@ impl Run {
             if waited > secs(120) {
                 return self.app.problem(format!("R{index} does not recover: {status:?}"));
             }
-            // A voter that left without a majority could not hand over, and is needed again.
-            let missing = status.iter().flat_map(|status| &status.voters);
-            let missing: Vec<usize> = missing.filter_map(|v| v.name[1..].parse().ok()).collect();
-            if waited > secs(20) && missing.iter().any(|voter| !self.wanted.contains(voter)) {
+            if waited > secs(20) && status.is_some_and(|status| self.needs_stopped_voter(&status)) {
                 has_called_back = true;
                 let absent: Vec<usize> =
                     (0..MAX_REPLICAS).filter(|i| !self.wanted.contains(i)).collect();
@@ -433,6 +430,17 @@ impl Run {
         }
         self.await_end_of_stopped_members().await;
         self.check_lock_retention().await;
+    }
+
+    /// Returns whether a member waits for a voter that was stopped and could not hand over, because
+    /// it had no majority or was still joining.
+    fn needs_stopped_voter(&self, status: &StoreStatus) -> bool {
+        let is_stopped = |name: &str| self.wanted.iter().all(|index| name != format!("R{index}"));
+        if status.id.is_none() {
+            // The member cannot name the voters if all of them stopped before it met one.
+            return self.app.shared().voters.iter().all(|name| is_stopped(name));
+        }
+        status.voters.iter().any(|voter| is_stopped(&voter.name))
     }
 
     /// Requires that a lock outlasts its lease while there is no fault.
