@@ -64,16 +64,36 @@ fn rust_sender_with_less_credit_blocks_on_a_stopped_consumer() {
     for transport in ["udp", "tcp"] {
         let (java, rust) = pair(transport, 4_000_000, 2_000_000);
         load(&rust, &java, 1);
-        java.request("pause");
         // Three times the sender's credit.
         let messages = 6_000_000 / SIZE;
-        let command = format!("ucastn J {messages} {SIZE}");
-        java.send_line(&format!("expect unicast R {}", MESSAGES + messages));
-        rust.send_line(&command);
-        let has_sent_all = rust.prints(&format!("^done {command}$"), Duration::from_secs(12));
-        assert!(!has_sent_all, "{transport}: the sender ignored a member that does not consume");
-        java.send_line("resume");
-        java.expect_any(&format!("^got unicast R {} ", MESSAGES + messages), LOAD_TIMEOUT);
+        let load = BlockedLoad { messages, size: SIZE, wait: Duration::from_secs(12) };
+        load.assert_blocks(&rust, &java, MESSAGES);
+    }
+}
+
+/// More unicasts than flow control lets a member send to one that does not consume.
+pub(crate) struct BlockedLoad {
+    pub(crate) messages: u64,
+    /// Message size in bytes.
+    pub(crate) size: u64,
+    /// How long the consumer stops.
+    pub(crate) wait: Duration,
+}
+
+impl BlockedLoad {
+    /// Requires that `sender` blocks until `slow` resumes. `slow` has already received `earlier`
+    /// unicasts from it.
+    pub(crate) fn assert_blocks(&self, sender: &Peer, slow: &Peer, earlier: u64) {
+        let command = format!("ucastn {} {} {}", slow.name, self.messages, self.size);
+        let stream = format!("unicast {} {}", sender.name, earlier + self.messages);
+        slow.request("pause");
+        slow.send_line(&format!("expect {stream}"));
+        sender.send_line(&command);
+        let has_sent_all = sender.prints(&format!("^done {command}$"), self.wait);
+        assert!(!has_sent_all, "{} ignored {}, which does not consume", sender.name, slow.name);
+        slow.send_line("resume");
+        sender.expect_any(&format!("^done {command}$"), LOAD_TIMEOUT);
+        slow.expect_any(&format!("^got {stream} "), LOAD_TIMEOUT);
     }
 }
 

@@ -2,6 +2,7 @@
 //! and departures. The members use the stock JGroups configuration files and lose 1 % of all
 //! packets.
 
+use crate::credit_limits::BlockedLoad;
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};
 use crate::test_group::TestGroup;
@@ -99,7 +100,9 @@ fn run(stack: &'static str, names: [&str; 4]) {
     await_purge(&members);
     table.timed("every member, Java and Rust, has purged its retransmission buffers");
     for (slow, sender) in [("R1", "J1"), ("J1", "R2")] {
-        assert_sender_blocks_on_stopped_consumer(&members, slow, sender);
+        // Twice as much as the credits and buffers of both sides hold.
+        let load = BlockedLoad { messages: 30_000, size: SIZE, wait: Duration::from_secs(4) };
+        load.assert_blocks(named(&members, sender), named(&members, slow), UNICASTS);
         table
             .timed(&format!("{sender} waits for {slow}, which does not consume, until it resumes"));
     }
@@ -219,22 +222,6 @@ fn retained_bytes(m: &Peer) -> u64 {
     let reply = m.request("kept");
     let bytes = reply.iter().find_map(|l| l.strip_prefix("kept "));
     bytes.and_then(|b| b.parse().ok()).expect("a number of bytes")
-}
-
-/// Sends twice as much as the credits and buffers of both sides hold to a member that does not
-/// consume. The sender must block until the member resumes.
-fn assert_sender_blocks_on_stopped_consumer(members: &[Peer], slow: &str, sender: &str) {
-    const SENT: u64 = 30_000;
-    let (slow, sender) = (named(members, slow), named(members, sender));
-    slow.request("pause");
-    let load = format!("ucastn {} {SENT} {SIZE}", slow.name);
-    slow.send_line(&format!("expect unicast {} {}", sender.name, UNICASTS + SENT));
-    sender.send_line(&load);
-    let all = sender.prints(&format!("^done {load}$"), Duration::from_secs(4));
-    assert!(!all, "{} sent {SENT} messages to {}, which does not consume", sender.name, slow.name);
-    slow.send_line("resume");
-    sender.expect_any(&format!("^done {load}$"), LOAD_TIMEOUT);
-    slow.expect_any(&format!("^got unicast {} {} ", sender.name, UNICASTS + SENT), LOAD_TIMEOUT);
 }
 
 /// Compares the count, size and content hash of every stream at its sender and receivers, and

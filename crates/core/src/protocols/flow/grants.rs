@@ -222,7 +222,7 @@ impl FlowControl {
         windows(cx).any(|w| w.peer == from && w.kind == kind && w.known > w.delivered)
     }
 
-    /// Sends a credit message. Its body is a long; it is out of band, unbundled and never charged.
+    /// Sends a credit message. Its body is a long, and it is never charged.
     fn send_control(
         &mut self,
         to: Uuid,
