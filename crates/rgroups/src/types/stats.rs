@@ -80,6 +80,7 @@ pub struct Gauges {
     /// Size of those messages, in bytes.
     pub events_queued_bytes: u64,
     /// Bytes delivered but not yet consumed. Their credit has not been returned to the senders.
+    /// A topic message counts once for each subscription that has not consumed it.
     pub unconsumed_bytes: u64,
     /// Bytes admitted but not yet processed by the driver.
     pub outbound_bytes: u64,
