@@ -398,6 +398,7 @@ impl ReliableMulticast {
             // The merge makes this sender a member again, so it gets a normal window. The frozen
             // window is retained too, to answer survivors that report late.
             if let Some(frozen) = self.repair.frozen.get(m) {
+                self.schedule.watch(&frozen.sender.window.gaps, cx);
                 self.senders.insert(*m, frozen.sender.clone());
             }
         }
