@@ -31,6 +31,9 @@ pub fn check(h: &History) -> Option<Violation> {
     // The first member that delivered each message in a view, with and without a `NotUniform`
     // warning.
     let mut first_delivery: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
+    // For each receiver and author, the first ordered message that was delivered, and its view.
+    let mut stream_starts: BTreeMap<(Incarnation, Incarnation), (MessageId, ViewId)> =
+        BTreeMap::new();
     for (incarnation, event) in h.entries.iter().filter_map(|f| Some((f.incarnation?, &f.event))) {
         match event {
             EventKind::View(view) => {
@@ -48,6 +51,8 @@ pub fn check(h: &History) -> Option<Violation> {
             {
                 delivered.insert((*message, incarnation));
                 if let Some(view) = views.get(&incarnation) {
+                    let author = h.message(*message).sender;
+                    stream_starts.entry((incarnation, author)).or_insert((*message, *view));
                     if view.creator == h.id(incarnation) {
                         ordered_in.insert((*message, *view));
                     }
@@ -66,7 +71,12 @@ pub fn check(h: &History) -> Option<Violation> {
         let is_addressee =
             |survivor: &&Incarnation| h.message(m).loopback || h.message(m).sender != **survivor;
         let was_member_at_send = |survivor: &Incarnation| {
-            ordered_in.contains(&(m, view))
+            // A merged view can order a message for the second time. A member that joined in between
+            // and has delivered a later message of the author must skip it to keep FIFO order.
+            let start = stream_starts.get(&(*survivor, h.message(m).sender));
+            let started_later =
+                start.is_some_and(|(first, start_view)| *first > m && start_view.id < view.id);
+            (ordered_in.contains(&(m, view)) && !started_later)
                 || sending_views
                     .get(&m)
                     .and_then(|v| survivors_by_view.get(v))
@@ -99,6 +109,29 @@ pub fn check(h: &History) -> Option<Violation> {
 mod tests {
     use super::super::fixtures::*;
     use super::*;
+
+    #[test]
+    fn only_a_joiner_with_a_later_message_may_skip_one_that_is_ordered_again() {
+        for (is_joiner, has_later) in [(true, true), (true, false), (false, true)] {
+            let mut h = three_started_nodes();
+            let members: &[Incarnation] = if is_joiner { &[A, B] } else { &[A, B, C] };
+            for member in members {
+                install(&mut h, *member, 3, A, members);
+            }
+            let m = send(&mut h, B, None);
+            install(&mut h, B, 4, B, &[B, C]);
+            install(&mut h, C, 4, B, &[B, C]);
+            if has_later {
+                let later = send(&mut h, B, None);
+                deliver(&mut h, C, later);
+            }
+            install(&mut h, A, 5, A, &[A, B, C]);
+            install(&mut h, C, 5, A, &[A, B, C]);
+            deliver(&mut h, A, m);
+            install(&mut h, C, 6, C, &[C]);
+            assert_eq!(check(&h).is_none(), is_joiner && has_later);
+        }
+    }
 
     #[test]
     fn unreported_non_uniform_delivery_violates_uniform_delivery() {
