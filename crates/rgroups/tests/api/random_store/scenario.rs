@@ -241,6 +241,10 @@ struct Run {
     hosts: Vec<Host>,
     /// The hosts that should run a member.
     wanted: BTreeSet<usize>,
+    /// Whether links are blocked or lossy.
+    has_network_fault: bool,
+    /// The stopped members that may have been unable to hand over. See [`Run::is_healthy`].
+    stopped_while_unhealthy: BTreeSet<String>,
 }
 
 pub(super) fn run(seed: u64, disks: Disks) -> History {
@@ -254,7 +258,13 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             voters: FOUNDERS.map(String::from).into(),
         }));
         let hosts = (0..MAX_REPLICAS).map(|index| net.host(&format!("R{index}"))).collect();
-        let mut run = Run { app: App { net, shared }, hosts, wanted: BTreeSet::new() };
+        let mut run = Run {
+            app: App { net, shared },
+            hosts,
+            wanted: BTreeSet::new(),
+            has_network_fault: false,
+            stopped_while_unhealthy: BTreeSet::new(),
+        };
         (0..FOUNDERS.len()).for_each(|index| run.start(index));
         // In some runs, the first fault hits the founding.
         sleep(ms(if disks == Disks::Lying { 4_000 } else { 900 + run.app.below(3_000) })).await;
@@ -278,6 +288,7 @@ impl Run {
         let host = &self.hosts[index];
         host.spawn(self.app.clone().run_member(index, host.clone()));
         self.wanted.insert(index);
+        self.stopped_while_unhealthy.remove(&format!("R{index}"));
     }
 
     fn cut_power(&self, index: usize) {
@@ -333,6 +344,7 @@ impl Run {
                 victims.into_iter().for_each(|index| self.start(index));
             }
             Links | Isolate | Loss => {
+                self.has_network_fault = true;
                 for &a in &wanted {
                     for &b in wanted.iter().filter(|b| **b != a) {
                         let is_isolated = step == Isolate && (a == victim || b == victim);
@@ -366,10 +378,23 @@ impl Run {
         }
         // Otherwise the next fault adds to this one.
         if self.app.below(4) > 0 {
+            self.has_network_fault = false;
             net.heal();
             net.set_loss(0.0);
         }
         sleep(ms(self.app.below(2_500))).await;
+    }
+
+    /// Returns whether no fault is active and every member is ready. A voter that stops now must
+    /// complete its handover.
+    fn is_healthy(&self) -> bool {
+        let shared = self.app.shared();
+        let is_any_paused = shared.paused_until.values().any(|end| *end > self.app.net.elapsed());
+        let is_ready = |index| {
+            let status = shared.channels.get(index).and_then(Channel::store_status);
+            status.is_some_and(|status| status.is_ready)
+        };
+        !self.has_network_fault && !is_any_paused && self.wanted.iter().all(is_ready)
     }
 
     /// Stops some replicas gracefully, all at once.
@@ -377,6 +402,9 @@ impl Run {
         let mut leavers = BTreeSet::from([first]);
         for _ in 0..self.app.below((self.wanted.len() - FOUNDERS.len()) as u64) {
             leavers.insert(self.victim());
+        }
+        if !self.is_healthy() {
+            self.stopped_while_unhealthy.extend(leavers.iter().map(|index| format!("R{index}")));
         }
         let mut tasks = Vec::new();
         for index in &leavers {
@@ -432,15 +460,16 @@ impl Run {
         self.check_lock_retention().await;
     }
 
-    /// Returns whether a member waits for a voter that was stopped and could not hand over, because
-    /// it had no majority or was still joining.
+    /// Returns whether a member waits for a voter that was stopped while the group was unhealthy.
     fn needs_stopped_voter(&self, status: &StoreStatus) -> bool {
         let is_stopped = |name: &str| self.wanted.iter().all(|index| name != format!("R{index}"));
+        let is_excused = |name: &String| self.stopped_while_unhealthy.contains(name);
         if status.id.is_none() {
             // The member cannot name the voters if all of them stopped before it met one.
-            return self.app.shared().voters.iter().all(|name| is_stopped(name));
+            let voters = &self.app.shared().voters;
+            return voters.iter().all(|name| is_stopped(name)) && voters.iter().any(is_excused);
         }
-        status.voters.iter().any(|voter| is_stopped(&voter.name))
+        status.voters.iter().any(|voter| is_excused(&voter.name))
     }
 
     /// Requires that a lock outlasts its lease while there is no fault.
