@@ -66,13 +66,16 @@ fn rust_sender_with_less_credit_blocks_on_a_stopped_consumer() {
         load(&rust, &java, 1);
         // Three times the sender's credit.
         let messages = 6_000_000 / SIZE;
-        let load = BlockedLoad { messages, size: SIZE, wait: Duration::from_secs(12) };
+        let load =
+            BlockedLoad { stack: transport, messages, size: SIZE, wait: Duration::from_secs(12) };
         load.assert_blocks(&rust, &java, MESSAGES);
     }
 }
 
 /// More unicasts than flow control lets a member send to one that does not consume.
 pub(crate) struct BlockedLoad {
+    /// The name of the stack, for the failure message.
+    pub(crate) stack: &'static str,
     pub(crate) messages: u64,
     /// Message size in bytes.
     pub(crate) size: u64,
@@ -90,7 +93,11 @@ impl BlockedLoad {
         slow.send_line(&format!("expect {stream}"));
         sender.send_line(&command);
         let has_sent_all = sender.prints(&format!("^done {command}$"), self.wait);
-        assert!(!has_sent_all, "{} ignored {}, which does not consume", sender.name, slow.name);
+        assert!(
+            !has_sent_all,
+            "{}: {} ignored {}, which does not consume",
+            self.stack, sender.name, slow.name
+        );
         slow.send_line("resume");
         sender.expect_any(&format!("^done {command}$"), LOAD_TIMEOUT);
         slow.expect_any(&format!("^got {stream} "), LOAD_TIMEOUT);

@@ -101,7 +101,8 @@ fn run(stack: &'static str, names: [&str; 4]) {
     table.timed("every member, Java and Rust, has purged its retransmission buffers");
     for (slow, sender) in [("R1", "J1"), ("J1", "R2")] {
         // Twice as much as the credits and buffers of both sides hold.
-        let load = BlockedLoad { messages: 30_000, size: SIZE, wait: Duration::from_secs(4) };
+        let load =
+            BlockedLoad { stack, messages: 30_000, size: SIZE, wait: Duration::from_secs(4) };
         load.assert_blocks(named(&members, sender), named(&members, slow), UNICASTS);
         table
             .timed(&format!("{sender} waits for {slow}, which does not consume, until it resumes"));

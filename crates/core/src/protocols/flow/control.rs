@@ -517,16 +517,15 @@ impl FlowControl {
         for m in self.blockers(dest, local) {
             let Some(a) = self.accounts.get(&m) else { continue };
             let need = self.heads_cost(dest, m, a, local);
-            let limits = self.settings.limits;
             let Some(a) = self.accounts.get_mut(&m) else { continue };
             if cx.group().uses_routes {
                 a.outgoing.request_eagerly();
             }
+            let request = a.outgoing.request(need, due.is_some(), &self.settings.limits);
+            let Some((bytes, is_refill)) = request else { continue };
             // A JGroups member handles an ordered request only when its application has consumed
             // the earlier batches of unicasts. The send window bounds multicasts instead.
-            let is_ordered = dest.is_some() && a.outgoing.requests_refill();
-            let flags = if is_ordered { Flags::empty() } else { EXPEDITED };
-            let Some(bytes) = a.outgoing.request(need, due.is_some(), &limits) else { continue };
+            let flags = if dest.is_some() && is_refill { Flags::empty() } else { EXPEDITED };
             granted_to_self |= self.request_credit(m, bytes, flags, cx);
             // A member that has missed the last multicasts without noticing would wrongly conclude
             // from the request that its grant was lost. A reminder makes it request them.

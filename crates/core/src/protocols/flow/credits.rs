@@ -86,7 +86,7 @@ pub(super) struct Outgoing {
     balance: u64,
     /// Total cost of all messages sent.
     charged: u64,
-    /// The value of `charged` at the last [refill](Outgoing::requests_refill).
+    /// The value of `charged` at the last [refill](Outgoing::request).
     refilled_at: u64,
     /// Bytes requested and not yet granted; 0 if no request is pending.
     requested_bytes: u64,
@@ -149,35 +149,38 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether the next request is a *refill*: an eager request to a JGroups peer, for the
-    /// bytes charged since the previous refill. That peer grants any amount, so asking for the same
-    /// bytes twice would defeat flow control.
-    pub(super) fn requests_refill(&self) -> bool {
-        self.grants_unconditionally && self.requests_eagerly && self.requested_bytes == 0
-    }
-
-    /// Returns the amount to request now, if any. `need` is the cost of the messages at the front
-    /// of the send queue.
+    /// Returns the amount to request now, if any, and whether it is a refill. `need` is the cost of
+    /// the messages at the front of the send queue.
+    ///
+    /// A *refill* is an eager request to a JGroups peer, for the bytes charged since the previous
+    /// refill. That peer grants any amount, so asking for the same bytes twice would defeat flow control.
     ///
     /// `due` means that `max_block_time` has elapsed. Before that, a request is sent only if the
     /// peer is not expected to grant without one: either this sender has too much credit left for
     /// the peer's grant threshold to be reached, or the peer has needed a request before.
-    pub(super) fn request(&mut self, need: u64, due: bool, limits: &CreditLimits) -> Option<u64> {
+    pub(super) fn request(
+        &mut self,
+        need: u64,
+        due: bool,
+        limits: &CreditLimits,
+    ) -> Option<(u64, bool)> {
         let shortfall = need.checked_sub(self.balance).filter(|n| *n > 0)?;
         let below_grant_threshold = self.balance > limits.min;
         let used = limits.max - self.balance;
-        let refill = self.requests_refill().then(|| used.min(self.charged - self.refilled_at));
+        let is_first = self.requested_bytes == 0;
+        let is_refill = self.grants_unconditionally && self.requests_eagerly && is_first;
+        let refill = is_refill.then(|| used.min(self.charged - self.refilled_at));
         let is_eager = self.requests_eagerly && refill.is_none_or(|bytes| bytes >= shortfall);
-        let at_once = self.requested_bytes == 0 && (is_eager || below_grant_threshold);
+        let at_once = is_first && (is_eager || below_grant_threshold);
         if !(due || at_once) {
             return None;
         }
         let least = if due || below_grant_threshold { 0 } else { self.min_eager_request };
-        if refill.is_some() {
+        if is_refill {
             self.refilled_at = self.charged;
         }
         self.requested_bytes = refill.unwrap_or(least).max(shortfall);
-        Some(self.requested_bytes)
+        Some((self.requested_bytes, is_refill))
     }
 }
 

@@ -237,6 +237,12 @@ pub(super) fn return_credit(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
     }
 }
 
+/// Counts a message of `from` as dropped, and returns its credit.
+pub(super) fn reject(from: Uuid, receipt: Receipt, reason: DropReason, cx: &mut Cx<'_>) {
+    cx.drop_from_peer(reason, Some(from));
+    return_credit(from, receipt, cx);
+}
+
 impl Sequencer {
     /// Takes the ordered messages out of a batch of multicasts, and delivers or holds them.
     pub(super) fn receive_ordered(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -279,8 +285,7 @@ impl Sequencer {
             self.delivering.buffered_before_view.entry(src).or_default().extend(ordered);
         } else {
             for m in ordered {
-                cx.drop_from_peer(DropReason::OverLimit, Some(src));
-                return_credit(src, m.receipt, cx);
+                reject(src, m.receipt, DropReason::OverLimit, cx);
             }
         }
         self.delivering.drop_outdated(cx);
@@ -390,14 +395,10 @@ impl Sequencer {
                     inner.receipt = self.receipt(src, sender, receipt);
                     (sender, inner)
                 }
-                None => {
-                    cx.drop_from_peer(DropReason::Malformed, Some(src));
-                    return return_credit(src, receipt, cx);
-                }
+                None => return reject(src, receipt, DropReason::Malformed, cx),
             },
             SequencerKind::Forward | SequencerKind::Flush => {
-                cx.drop_from_peer(DropReason::Malformed, Some(src));
-                return return_credit(src, receipt, cx);
+                return reject(src, receipt, DropReason::Malformed, cx);
             }
         };
         for extension in m.headers.extensions() {

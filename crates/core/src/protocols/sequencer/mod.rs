@@ -295,8 +295,7 @@ impl Sequencer {
             let kept = kept && !cx.mutant(Mutant::ForwardedOnce);
             let pending_restart_view =
                 capabilities::is_rgroups(next).then(|| ordering::view_number(view));
-            let rewinds = kept && !cx.mutant(Mutant::FragmentsNotRepeated);
-            if rewinds {
+            if kept && !cx.mutant(Mutant::FragmentsNotRepeated) {
                 self.own_messages.rewind();
             }
             let mode = ForwardingMode::for_sequencer(next);

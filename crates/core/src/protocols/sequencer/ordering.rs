@@ -4,7 +4,7 @@
 //! sequencer yet can receive forwards from a sender that has already installed the next view. It
 //! holds them until it installs that view, or until they are delivered through another sequencer.
 
-use super::delivering::return_credit;
+use super::delivering::{reject, return_credit};
 use super::{CreditBudget, Origin, Sequencer, forwarding, runs};
 use crate::types::capabilities;
 use crate::types::message_run::{MessageRun, Order};
@@ -230,8 +230,7 @@ impl Sequencer {
             let acknowledge = kind == SequencerKind::Flush;
             let is_forward = acknowledge || kind == SequencerKind::Forward;
             let Some(bytes) = m.body.as_bytes().filter(|_| is_forward) else {
-                cx.drop_from_peer(DropReason::Malformed, Some(src));
-                return_credit(src, m.receipt, cx);
+                reject(src, m.receipt, DropReason::Malformed, cx);
                 return false;
             };
             if let Some(view) = forwarding::restart_view(m) {
@@ -275,8 +274,7 @@ impl Sequencer {
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);
         } else {
-            f.return_credit(cx);
-            cx.drop_from_peer(DropReason::OverLimit, Some(f.from));
+            reject(f.from, f.receipt, DropReason::OverLimit, cx);
         }
     }
 

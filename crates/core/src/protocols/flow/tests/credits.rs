@@ -95,7 +95,7 @@ impl Pair {
             self.request_at = None;
             self.transmit(Packet::Data(size));
         }
-        if let Some(amount) = self.sender.outgoing.request(self.head(), due, &LIMITS) {
+        if let Some((amount, _)) = self.sender.outgoing.request(self.head(), due, &LIMITS) {
             self.transmit(Packet::Request(amount));
         }
         if due {
@@ -409,10 +409,14 @@ fn request_waits_for_block_time_unless_peer_is_late() {
     let mut a = Account::new(&LIMITS, 1, true);
     a.outgoing.spend(9_000);
     assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
-    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(1_000));
+    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some((1_000, false)));
     a.outgoing.credit(1_000, &LIMITS);
     a.outgoing.spend(2_000);
-    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(2_000), "granted in full before");
+    assert_eq!(
+        a.outgoing.request(2_000, false, &LIMITS),
+        Some((2_000, false)),
+        "granted in full before"
+    );
     assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None, "once");
 }
 
@@ -420,10 +424,9 @@ fn request_waits_for_block_time_unless_peer_is_late() {
 fn late_java_receiver() -> Account {
     let mut a = Account::new(&LIMITS, 1, false);
     a.outgoing.spend(10_000);
-    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(2_000));
+    assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some((2_000, false)));
     a.outgoing.credit(2_000, &LIMITS);
     a.outgoing.spend(2_000);
-    assert!(a.outgoing.requests_refill());
     a
 }
 
@@ -431,7 +434,7 @@ fn late_java_receiver() -> Account {
 fn late_jgroups_receiver_is_asked_for_all_used_credit() {
     let mut a = late_java_receiver();
     for _ in 0..3 {
-        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some((10_000, true)));
         a.outgoing.credit(10_000, &LIMITS);
         a.outgoing.spend(10_000);
     }
@@ -440,16 +443,14 @@ fn late_jgroups_receiver_is_asked_for_all_used_credit() {
 #[test]
 fn stalled_jgroups_receiver_is_asked_once_per_block_time() {
     let mut a = late_java_receiver();
-    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some((10_000, true)));
     for _ in 0..3 {
         assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
-        assert!(!a.outgoing.requests_refill());
-        assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some(2_000));
+        assert_eq!(a.outgoing.request(2_000, true, &LIMITS), Some((2_000, false)));
         a.outgoing.credit(2_000, &LIMITS);
         a.outgoing.spend(2_000);
         // The earlier refills still wait at the receiver, so this one covers only the new bytes.
-        assert!(a.outgoing.requests_refill());
-        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(2_000));
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some((2_000, true)));
     }
 }
 
@@ -457,12 +458,12 @@ fn stalled_jgroups_receiver_is_asked_once_per_block_time() {
 fn jgroups_grant_above_the_maximum_does_not_stop_eager_requests() {
     for grants in [[10_000, 12_000], [12_000, 10_000]] {
         let mut a = late_java_receiver();
-        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000));
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some((10_000, true)));
         for bytes in grants {
             a.outgoing.credit(bytes, &LIMITS);
         }
         a.outgoing.spend(10_000);
-        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some(10_000), "{grants:?}");
+        assert_eq!(a.outgoing.request(2_000, false, &LIMITS), Some((10_000, true)), "{grants:?}");
     }
 }
 
@@ -470,7 +471,8 @@ fn jgroups_grant_above_the_maximum_does_not_stop_eager_requests() {
 fn unprompted_jgroups_grant_stops_eager_requests() {
     let mut a = late_java_receiver();
     a.outgoing.credit(6_000, &LIMITS);
-    assert!(!a.outgoing.requests_refill());
+    a.outgoing.spend(a.outgoing.balance());
+    assert_eq!(a.outgoing.request(2_000, false, &LIMITS), None);
 }
 
 #[test]
@@ -511,7 +513,7 @@ fn request_that_overtakes_data_does_not_cause_a_grant_per_message() {
 fn eager_sender_does_not_request_credit_per_message() {
     let mut sender = Account::new(&LIMITS, 0, true).outgoing;
     sender.spend(LIMITS.max);
-    assert_eq!(sender.request(200, true, &LIMITS), Some(200));
+    assert_eq!(sender.request(200, true, &LIMITS), Some((200, false)));
     let mut requests = 0;
     for _ in 0..100 {
         sender.credit(200, &LIMITS);

@@ -121,11 +121,16 @@ impl ReliableMulticast {
             window.inherit_deliveries(old.window, cx.now);
         }
         window.note_highest(pair.received.max(seen), cx.now);
-        self.schedule.watch(&window.gaps, cx);
         let sync_arrivals = SyncArrivalTracker::default();
         let start = pair.delivered;
         let sender =
             Sender { window, start, ack_tracker, sync_arrivals, unanswered: 0, evicting: false };
+        self.insert_sender(m, sender, cx);
+    }
+
+    /// Starts or resumes receiving from `m`, and schedules the requests for its missing multicasts.
+    pub(super) fn insert_sender(&mut self, m: Uuid, sender: Sender, cx: &mut Cx<'_>) {
+        self.schedule.watch(&sender.window.gaps, cx);
         self.senders.insert(m, sender);
     }
 

@@ -398,8 +398,7 @@ impl ReliableMulticast {
             // The merge makes this sender a member again, so it gets a normal window. The frozen
             // window is retained too, to answer survivors that report late.
             if let Some(frozen) = self.repair.frozen.get(m) {
-                self.schedule.watch(&frozen.sender.window.gaps, cx);
-                self.senders.insert(*m, frozen.sender.clone());
+                self.insert_sender(*m, frozen.sender.clone(), cx);
             }
         }
         if !unknown.is_empty() {
@@ -428,8 +427,7 @@ impl ReliableMulticast {
     pub(super) fn restore_windows(&mut self, members: &[Uuid], cx: &mut Cx<'_>) {
         for m in members.iter().copied() {
             if let Some(sender) = self.repair.unfreeze(m) {
-                self.schedule.watch(&sender.window.gaps, cx);
-                self.senders.insert(m, sender);
+                self.insert_sender(m, sender, cx);
             }
         }
     }
