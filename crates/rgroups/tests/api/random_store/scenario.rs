@@ -3,7 +3,7 @@
 use super::history::{Call, Grant, History, Record, Tick};
 use crate::simulated::{ms, secs};
 use rgroups::testing::{Host, TestNet};
-use rgroups::{Channel, CoordinationErrorKind, MapEvent, StoreId, StoreStatus};
+use rgroups::{Channel, ConnectError, CoordinationErrorKind, MapEvent, StoreId, StoreStatus};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -47,6 +47,8 @@ struct Shared {
     channels: BTreeMap<usize, Channel>,
     store: Option<StoreId>,
     voters: BTreeSet<String>,
+    /// Whether links are blocked or lossy.
+    has_network_fault: bool,
     /// The end of each host's latest pause.
     paused_until: BTreeMap<String, Duration>,
 }
@@ -71,10 +73,19 @@ impl App {
     }
 
     async fn run_member(self, index: usize, host: Host) {
-        let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
-        let channel = match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
-            Ok(channel) => channel,
-            Err(error) => return self.problem(format!("R{index}: {error}")),
+        let channel = loop {
+            let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
+            match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
+                Ok(channel) => break channel,
+                // A join fails if the coordinator is unreachable for a minute. A supervisor retries it.
+                Err(ConnectError::Join { reason, .. })
+                    if self.shared().has_network_fault
+                        && reason.contains("no coordinator does") =>
+                {
+                    self.shared().history.count("repeated join");
+                }
+                Err(error) => return self.problem(format!("R{index}: {error}")),
+            }
         };
         self.shared().channels.insert(index, channel.clone());
         host.spawn(self.clone().use_lock(host.clone(), channel.clone()));
@@ -241,8 +252,6 @@ struct Run {
     hosts: Vec<Host>,
     /// The hosts that should run a member.
     wanted: BTreeSet<usize>,
-    /// Whether links are blocked or lossy.
-    has_network_fault: bool,
     /// The stopped members that may have been unable to hand over. See [`Run::is_healthy`].
     stopped_while_unhealthy: BTreeSet<String>,
 }
@@ -254,6 +263,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             rng: Rng::new(seed),
             channels: BTreeMap::new(),
             store: None,
+            has_network_fault: false,
             paused_until: BTreeMap::new(),
             voters: FOUNDERS.map(String::from).into(),
         }));
@@ -262,7 +272,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             app: App { net, shared },
             hosts,
             wanted: BTreeSet::new(),
-            has_network_fault: false,
+
             stopped_while_unhealthy: BTreeSet::new(),
         };
         (0..FOUNDERS.len()).for_each(|index| run.start(index));
@@ -344,7 +354,7 @@ impl Run {
                 victims.into_iter().for_each(|index| self.start(index));
             }
             Links | Isolate | Loss => {
-                self.has_network_fault = true;
+                self.app.shared().has_network_fault = true;
                 for &a in &wanted {
                     for &b in wanted.iter().filter(|b| **b != a) {
                         let is_isolated = step == Isolate && (a == victim || b == victim);
@@ -378,7 +388,7 @@ impl Run {
         }
         // Otherwise the next fault adds to this one.
         if self.app.below(4) > 0 {
-            self.has_network_fault = false;
+            self.app.shared().has_network_fault = false;
             net.heal();
             net.set_loss(0.0);
         }
@@ -394,7 +404,7 @@ impl Run {
             let status = shared.channels.get(index).and_then(Channel::store_status);
             status.is_some_and(|status| status.is_ready)
         };
-        !self.has_network_fault && !is_any_paused && self.wanted.iter().all(is_ready)
+        !shared.has_network_fault && !is_any_paused && self.wanted.iter().all(is_ready)
     }
 
     /// Stops some replicas gracefully, all at once.
@@ -423,6 +433,7 @@ impl Run {
 
     /// Requires that every member works again.
     async fn finish(&mut self) {
+        self.app.shared().has_network_fault = false;
         self.app.net.heal();
         self.app.net.set_loss(0.0);
         let start = self.app.net.elapsed();
