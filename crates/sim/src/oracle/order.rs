@@ -4,7 +4,8 @@
 //! sequence of views. Loss and duplication are covered by the `delivery` and `sequencer` oracles.
 //!
 //! Members that use NAKACK4 keep no copies of a departed member's multicasts, so they cannot repair
-//! a difference in its tail.
+//! a difference in its tail. Nor can members that a second fault separates during a synchronous view
+//! change; the `synchrony` oracle checks that they do not report such a fault without cause.
 
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
@@ -20,6 +21,8 @@ struct ViewPeriod {
     /// Whether the member keeps no copies with which to repair a tail, and ended the view with
     /// `FlushIncomplete`.
     unrepaired: bool,
+    /// Whether the member raised `NotSynchronous` for the view that ended this one.
+    unsynchronized: bool,
 }
 
 /// Checks that each pair of members delivers its common messages in the same order.
@@ -31,7 +34,12 @@ pub fn check(h: &History) -> Vec<Violation> {
     for (i, (a, of_a)) in incarnations.iter().enumerate() {
         for (b, of_b) in &incarnations[i + 1..] {
             let common_spans = common_spans(of_a, of_b);
-            let tail = unrepaired_tails(of_a, of_b);
+            let mut tail = unrepaired_tails(of_a, of_b);
+            let exemption = match tail.is_empty() {
+                true => Exemption::UnsynchronizedView,
+                false => Exemption::NoTailRepair,
+            };
+            tail.extend(unsynchronized_tails(of_a, of_b));
             let outside_tail = |span: &[MessageId]| -> Vec<MessageId> {
                 span.iter().copied().filter(|m| !tail.contains(m)).collect()
             };
@@ -41,7 +49,7 @@ pub fn check(h: &History) -> Vec<Violation> {
             );
             if !tail.is_empty() {
                 let same = common_spans.iter().all(|(x, y)| difference(h, *a, x, *b, y).is_none());
-                tally::violates(Invariant::TotalOrder, same, Some(Exemption::NoTailRepair));
+                tally::violates(Invariant::TotalOrder, same, Some(exemption));
             }
             if common_spans.len() > 1 {
                 let same = difference(h, *a, &all(of_a), *b, &all(of_b)).is_none();
@@ -54,10 +62,22 @@ pub fn check(h: &History) -> Vec<Violation> {
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let mut periods: Vec<ViewPeriod> = Vec::new();
+    let mut unsynchronized_views = BTreeSet::new();
     for (_, f) in h.entries_of(incarnation) {
         match &f.event {
+            EventKind::Trace(Trace::NotSynchronous { view }) => {
+                unsynchronized_views.insert(*view);
+            }
             EventKind::View(v) => {
-                periods.push(ViewPeriod { view: v.id, delivered: Vec::new(), unrepaired: false })
+                if let Some(ended) = periods.last_mut() {
+                    ended.unsynchronized = unsynchronized_views.contains(&v.id);
+                }
+                periods.push(ViewPeriod {
+                    view: v.id,
+                    delivered: Vec::new(),
+                    unrepaired: false,
+                    unsynchronized: false,
+                })
             }
             EventKind::Trace(Trace::FlushIncomplete { .. })
                 if !capabilities::repairs_tails(h.id(incarnation)) =>
@@ -78,12 +98,22 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
 /// Returns the messages that only one of two members delivered in a view whose tail could not be
 /// repaired. The next sequencer may order them again for the other member.
 fn unrepaired_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
+    differing_tails(a, b, |x, y| x.unrepaired || y.unrepaired)
+}
+
+/// Like [`unrepaired_tails`], for the views that both members ended with `NotSynchronous`.
+fn unsynchronized_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
+    differing_tails(a, b, |x, y| x.unsynchronized && y.unsynchronized)
+}
+
+fn differing_tails(
+    a: &[ViewPeriod],
+    b: &[ViewPeriod],
+    is_reported: fn(&ViewPeriod, &ViewPeriod) -> bool,
+) -> BTreeSet<MessageId> {
     let set = |s: &ViewPeriod| s.delivered.iter().copied().collect::<BTreeSet<_>>();
     let pairs = a.iter().filter_map(|x| Some((x, b.iter().find(|y| y.view == x.view)?)));
-    pairs
-        .filter(|(x, y)| x.unrepaired || y.unrepaired)
-        .flat_map(|(x, y)| &set(x) ^ &set(y))
-        .collect()
+    pairs.filter(|(x, y)| is_reported(x, y)).flat_map(|(x, y)| &set(x) ^ &set(y)).collect()
 }
 
 /// Returns the deliveries of both members for each sequence of consecutive views that they share.
@@ -158,11 +188,31 @@ mod tests {
             view: view(3, A, &[A, B]).id,
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired,
+            unsynchronized: false,
         };
         let tail =
             |reported| unrepaired_tails(&[period(&[1, 2], reported)], &[period(&[1], false)]);
         assert_eq!(tail(true), BTreeSet::from([MessageId(2)]));
         assert!(tail(false).is_empty());
+    }
+
+    #[test]
+    fn unsynchronized_tail_may_be_ordered_again_only_if_both_members_report_it() {
+        for warned in [&[][..], &[A], &[B], &[A, B]] {
+            let mut h = three_members_in_one_view();
+            let (tail, next) = (send(&mut h, B, None), send(&mut h, C, None));
+            deliver(&mut h, A, tail);
+            for member in warned {
+                let view = view(4, C, &[C, A, B]).id;
+                push(&mut h, *member, EventKind::Trace(Trace::NotSynchronous { view }));
+            }
+            for member in [A, B] {
+                install(&mut h, member, 4, C, &[C, A, B]);
+                deliver(&mut h, member, next);
+            }
+            deliver(&mut h, B, tail);
+            assert_eq!(check(&h).is_empty(), warned.len() == 2, "{warned:?}");
+        }
     }
 
     #[test]
