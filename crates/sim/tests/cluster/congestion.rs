@@ -204,6 +204,27 @@ fn many_senders_do_not_collapse_a_port() {
     }
 }
 
+/// Unicasts between all members overflow the queues, so that many probes time out.
+#[test]
+#[ignore = "needs time"]
+fn repeated_probes_do_not_displace_the_data() {
+    let (link, members, bytes) = (Link::ethernet(10, 32_000), 40, 100_000);
+    let names: Vec<String> = (0..members).map(rgroups_sim::swarm::node_name).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut c = group(1, link, &names);
+    for from in &names {
+        for to in &names {
+            c.send(from, &Outgoing::new(Some(to), 16_000));
+        }
+    }
+    let took = transfer(&mut c, &names[1..], &Outgoing::new(None, 10_000), bytes, "A");
+    let total = (members - 1) * bytes;
+    let used = utilization(link, total, *took.iter().max().unwrap());
+    let drops_per_packet = c.network().path_drops() as f64 / (members * total / link.mtu) as f64;
+    println!("{:.0} % of the link, {drops_per_packet:.2} drops per packet", used * 100.0);
+    assert!(used >= 0.5 && drops_per_packet < 2.0);
+}
+
 #[test]
 #[ignore = "needs time"]
 fn sender_that_starts_behind_a_full_queue_takes_only_its_share() {

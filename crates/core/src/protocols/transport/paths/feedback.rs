@@ -133,8 +133,9 @@ impl Feedback {
         })
     }
 
-    /// Returns whether a probe has timed out and must be repeated.
-    pub(super) fn on_timer(&mut self, rtt: &RttEstimator, now: Time) -> bool {
+    /// Returns whether a probe has timed out and must be repeated. Unless responses are `numbered`, the
+    /// unanswered probes are then forgotten, so that the next response is matched with the next probe.
+    pub(super) fn on_timer(&mut self, rtt: &RttEstimator, numbered: bool, now: Time) -> bool {
         let Some(wait) = &mut self.wait else { return false };
         self.unresponsive |= now >= wait.unresponsive_at;
         if now < wait.retry_at {
@@ -147,12 +148,10 @@ impl Feedback {
         wait.timeouts += 1;
         let backoff = rtt.probe_timeout() * (1 << wait.timeouts.min(MAX_TIMEOUTS));
         wait.retry_at = now + backoff.min(MAX_BACKOFF);
+        if !numbered {
+            self.outstanding.clear();
+        }
         true
-    }
-
-    /// Forgets the unanswered probes, so that the next response is matched with the next probe.
-    pub(super) fn forget_outstanding(&mut self) {
-        self.outstanding.clear();
     }
 }
 

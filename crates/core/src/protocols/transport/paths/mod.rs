@@ -98,6 +98,8 @@ pub(super) struct Paths {
     unicast_receivers: Vec<Uuid>,
     /// When IP multicast to `unicast_receivers` is tested next.
     multicast_retest: Option<Time>,
+    /// The earliest time at which a timeout may repeat a multicast probe.
+    next_probe_repeat: Time,
     /// The number of packets that were split into segments.
     segmented: u32,
     receiver: Receiver,

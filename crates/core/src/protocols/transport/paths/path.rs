@@ -275,11 +275,7 @@ impl Path {
     pub(super) fn on_timer(&mut self, kind: TrafficKind, numbered: bool, now: Time) -> bool {
         self.unicast_queue.limits = None;
         let Some(feedback) = &mut self.feedback[kind as usize] else { return false };
-        let timed_out = feedback.on_timer(&self.rtt, now);
-        if timed_out && !numbered {
-            feedback.forget_outstanding();
-        }
-        timed_out
+        feedback.on_timer(&self.rtt, numbered, now)
     }
 
     /// Records the timeout of a multicast probe; the caller sends a unicast probe after each one.

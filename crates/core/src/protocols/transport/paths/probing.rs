@@ -23,6 +23,9 @@ use core::time::Duration;
 const MULTICAST_RETEST_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum interval between multicast probes that other members trigger.
 const MULTICAST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval between repeated multicast probes, per receiver. Every receiver answers a
+/// repetition and can cause the next one, so without a limit they multiply under congestion.
+const REPEAT_SPACING: Duration = Duration::from_millis(2);
 /// An upper bound of the bytes that a segment's packet adds to it, without the cluster name.
 const SEGMENT_OVERHEAD: usize = 80;
 
@@ -195,7 +198,9 @@ impl Paths {
             self.step_mtu(member, cx, MtuDiscovery::on_timer);
         }
         self.multicast_queue.limits = None;
-        if repeat_multicast {
+        // A repetition that is skipped here is made up for at the receiver's next timeout.
+        if repeat_multicast && now >= self.next_probe_repeat {
+            self.next_probe_repeat = now + REPEAT_SPACING * self.receivers.len() as u32;
             self.probe(None, cx);
         }
         if self.multicast_retest.take_if(|at| *at <= now).is_some()
