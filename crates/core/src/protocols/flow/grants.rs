@@ -216,7 +216,8 @@ impl FlowControl {
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Unicast => WindowKind::UnicastReceive,
-            _ if are_multicasts_held(cx) => return true,
+            // Even without view synchrony, multicasts that follow a pending view wait for it.
+            _ if cx.group().pending_view.is_some() || are_multicasts_held(cx) => return true,
             _ => WindowKind::Multicast,
         };
         windows(cx).any(|w| w.peer == from && w.kind == kind && w.known > w.delivered)
