@@ -661,16 +661,16 @@ fn was_in_competing_view(
         p.from
             .members
             .iter()
+            .chain(p.to.members.iter().filter(|_| p.to.is_merge()))
             .filter_map(|m| h.incarnation_of(*m))
             .any(|process| h.incarnations[process.0].host == host)
     };
-    // The partition must overlap the wait, or the arrival of the other coordinator's view.
+    // The partition must overlap the wait, the arrival of the other coordinator's view, or the merge
+    // that created the awaited view. Such a merge may proceed without the other coordinator.
+    let since = merge_start(h, &p.to, incomplete.since).unwrap_or(incomplete.since);
     let is_partitioned = |competing_view_time: Time| {
         faults.link_outages(h).iter().copied().any(|(from, to, a, b)| {
-            from <= incomplete.at
-                && to >= incomplete.since.min(competing_view_time)
-                && member(a)
-                && member(b)
+            from <= incomplete.at && to >= since.min(competing_view_time) && member(a) && member(b)
         })
     };
     let views = h.views_of(q);
@@ -695,6 +695,18 @@ fn was_in_competing_view(
                 installed_at <= incomplete.at + LONGEST_WAIT && end_of(i) >= incomplete.since;
             current && (!v.contains(local) || is_competing(v.id) && is_partitioned(installed_at))
         })
+}
+
+/// If `view` is a merged view, returns when one of its members last started a merge before `until`.
+fn merge_start(h: &History, view: &View, until: Time) -> Option<Time> {
+    if !view.is_merge() {
+        return None;
+    }
+    let starts = h.entries.iter().take_while(|entry| entry.at <= until).filter(|entry| {
+        matches!(entry.event, EventKind::Trace(Trace::Merge { step: "started" }))
+            && entry.incarnation.is_some_and(|leader| view.contains(h.id(leader)))
+    });
+    starts.last().map(|entry| entry.at)
 }
 
 /// Returns whether the survivor `q` was still in a view from before a merge that united it with
