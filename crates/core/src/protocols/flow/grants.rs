@@ -216,7 +216,8 @@ impl FlowControl {
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Unicast => WindowKind::UnicastReceive,
-            // Even without view synchrony, multicasts that follow a pending view wait for it.
+            // GMS defers the multicasts that follow a pending view. With view synchrony, reliable
+            // multicast holds them instead, and releases them only after the view is installed.
             _ if cx.group().pending_view.is_some() || are_multicasts_held(cx) => return true,
             _ => WindowKind::Multicast,
         };

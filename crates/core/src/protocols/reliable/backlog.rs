@@ -10,13 +10,15 @@
 //! until `FlowEvent::Writable`.
 
 use crate::protocols::flow::{FragmentRefusal, fragment_of, message_range};
+use crate::protocols::sequencer::origin;
 use crate::stack::query::{Outstanding, SendCapacity};
+use crate::types::capabilities::is_rgroups;
 use crate::wire::{Hints, ProtId};
 use crate::{
     AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
     TimerKey, Trace, Uuid, VecMap, ViewChange, Withdrawal,
 };
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -114,25 +116,26 @@ impl Backlog {
     }
 
     /// Refuses the totally ordered multicasts that must not be sent in `view`: all of them if this
-    /// member is no longer the sequencer, and otherwise the fragments of messages that it will not
-    /// finish. Their authors forward them again.
+    /// member is no longer the sequencer, and otherwise those of departed and reunited authors.
+    /// SEQUENCER drops the same from its own queue, and the authors forward them again.
     pub(super) fn refuse_stale_ordered(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let local = cx.local();
         let was_full = self.is_full();
         let Some(queue) = self.queues.get_mut(&None) else { return };
-        let fragments = queue.list.iter().filter_map(|w| w.msg.carried_fragment(local));
-        let last_fragments = fragments.filter(|(_, f)| f.frag >= f.total.saturating_sub(1));
-        let finished: BTreeSet<_> = last_fragments.map(|(author, f)| (author, f.id)).collect();
+        let is_ordered = |w: &QueuedMessage| w.msg.headers.get(ProtId::SEQUENCER).is_some();
+        let author_of = |w: &QueuedMessage| origin(local, &w.msg).map(|(author, _)| author);
+        // Fragmentation or compression below SEQUENCER hides the author. Sending only the later
+        // messages of an author would make receivers discard the earlier ones as duplicates.
+        let knows_authors = queue.list.iter().all(|w| !is_ordered(w) || author_of(w).is_some());
+        // A JGroups member may not forward again after a merge.
+        let has_ended = |m: Uuid| !view.contains(m) || view.reunites(m) && is_rgroups(m);
 
         // With fragmentation below SEQUENCER, only the first fragment has its header.
         let mut last_stale = None;
         let is_stale = |w: &QueuedMessage| {
             let key = w.msg.carried_fragment(local).map(|(author, f)| (author, f.id));
-            let is_abandoned =
-                key.is_some_and(|key| !view.keeps(key.0) && !finished.contains(&key));
-            if w.msg.headers.get(ProtId::SEQUENCER).is_some()
-                && (view.coordinator() != local || is_abandoned)
-            {
+            let is_abandoned = knows_authors && author_of(w).is_some_and(has_ended);
+            if is_ordered(w) && (view.coordinator() != local || is_abandoned) {
                 last_stale = key;
                 return true;
             }

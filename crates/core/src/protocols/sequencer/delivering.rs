@@ -524,7 +524,7 @@ fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
 }
 
 /// Returns the author of a message that `src` has ordered, and the author's seqno.
-pub(super) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
+pub(crate) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
     let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
     let sender = if h.kind == SequencerKind::Bcast { src } else { m.unwrapped()?.0 };
     Some((sender, h.seqno))

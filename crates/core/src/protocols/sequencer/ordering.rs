@@ -184,9 +184,7 @@ impl OrderingQueue {
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         self.resign();
         self.restarts.clear();
-        for f in core::mem::take(&mut self.held) {
-            f.return_credit(cx);
-        }
+        self.held.drain(..).for_each(|f| f.return_credit(cx));
     }
 }
 
@@ -266,10 +264,12 @@ impl Sequencer {
 
     fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         self.counters.received_forwards += 1;
+        // A restart for a merged view waits for that view, which discards the author's older messages.
+        let has_view = Some(f.restart_view) <= self.view.as_deref().map(view_number);
         if !f.is_current(&self.ordering.restarts) {
             self.counters.outdated += 1;
             f.return_credit(cx);
-        } else if self.orders_forwards() {
+        } else if has_view && self.orders_forwards() {
             self.ordering.queue.push_back(QueueEntry::Forwarded(f));
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);

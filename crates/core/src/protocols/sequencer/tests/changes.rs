@@ -228,3 +228,20 @@ fn outdated_forward_does_not_overtake_lost_forwards() {
     assert_eq!(texts(&mut g[0]), ["lost", "late", "new"]);
     assert_eq!(texts(&mut g[1]), ["lost", "late", "new"]);
 }
+
+#[test]
+fn forward_for_a_merged_view_is_not_ordered_before_that_view() {
+    let mut g = group(2);
+    g[1].install(view(2, &[2]));
+    let subgroups = [(*view(1, &[1, 2])).clone(), (*view(2, &[2])).clone()];
+    let members = [1, 2].map(rgroups_uuid);
+    let merged = View { subgroups: subgroups.into(), ..View::new(3, members[0], members) };
+    g[1].install(Arc::new(merged.clone()));
+    multicast_text(&mut g[1], "early");
+    exchange(&mut g, no_loss);
+    assert_eq!(texts(&mut g[0]), [""; 0]);
+    g[0].install(Arc::new(merged));
+    exchange(&mut g, no_loss);
+    assert_eq!(texts(&mut g[0]), ["early"]);
+    assert_eq!(texts(&mut g[1]), ["early"]);
+}
