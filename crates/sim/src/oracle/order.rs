@@ -11,12 +11,13 @@ use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::types::capabilities;
-use rgroups_core::{Trace, ViewId};
+use rgroups_core::{Trace, Uuid, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ordered multicasts that one member delivered in one view.
 struct ViewPeriod {
     view: ViewId,
+    sequencer: Uuid,
     delivered: Vec<MessageId>,
     /// Whether the member keeps no copies with which to repair a tail, and ended the view with
     /// `FlushIncomplete`.
@@ -74,6 +75,7 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
                 }
                 periods.push(ViewPeriod {
                     view: v.id,
+                    sequencer: v.coordinator(),
                     delivered: Vec::new(),
                     unrepaired: false,
                     unsynchronized: false,
@@ -95,25 +97,39 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     periods
 }
 
-/// Returns the messages that only one of two members delivered in a view whose tail could not be
-/// repaired. The next sequencer may order them again for the other member.
+/// Returns the messages that only one of two members delivered from a sequencer whose tail could not
+/// be repaired. The next sequencer may order them again for the other member.
+///
+/// Without view synchrony a view can overtake the sequencer's stream, so the tail can begin in any
+/// view of that sequencer's term.
 fn unrepaired_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
-    differing_tails(a, b, |x, y| x.unrepaired || y.unrepaired)
+    common_views(a, b)
+        .filter(|&(i, j)| a[i].unrepaired || b[j].unrepaired)
+        .flat_map(|(i, j)| delivered_by_one(last_term(&a[..=i]), last_term(&b[..=j])))
+        .collect()
 }
 
 /// Like [`unrepaired_tails`], for the views that both members ended with `NotSynchronous`.
 fn unsynchronized_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
-    differing_tails(a, b, |x, y| x.unsynchronized && y.unsynchronized)
+    common_views(a, b)
+        .filter(|&(i, j)| a[i].unsynchronized && b[j].unsynchronized)
+        .flat_map(|(i, j)| delivered_by_one(&a[i..=i], &b[j..=j]))
+        .collect()
 }
 
-fn differing_tails(
-    a: &[ViewPeriod],
-    b: &[ViewPeriod],
-    is_reported: fn(&ViewPeriod, &ViewPeriod) -> bool,
-) -> BTreeSet<MessageId> {
-    let set = |s: &ViewPeriod| s.delivered.iter().copied().collect::<BTreeSet<_>>();
-    let pairs = a.iter().filter_map(|x| Some((x, b.iter().find(|y| y.view == x.view)?)));
-    pairs.filter(|(x, y)| is_reported(x, y)).flat_map(|(x, y)| &set(x) ^ &set(y)).collect()
+/// Returns the indices in `a` and `b` of each view that both members installed.
+fn common_views(a: &[ViewPeriod], b: &[ViewPeriod]) -> impl Iterator<Item = (usize, usize)> {
+    a.iter().enumerate().filter_map(|(i, x)| Some((i, b.iter().position(|y| y.view == x.view)?)))
+}
+
+/// Returns the last consecutive periods that have the same sequencer.
+fn last_term(periods: &[ViewPeriod]) -> &[ViewPeriod] {
+    periods.chunk_by(|x, y| x.sequencer == y.sequencer).next_back().unwrap_or_default()
+}
+
+/// Returns the messages that were delivered in exactly one of `a` and `b`.
+fn delivered_by_one(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
+    &BTreeSet::from_iter(all(a)) ^ &BTreeSet::from_iter(all(b))
 }
 
 /// Returns the deliveries of both members for each sequence of consecutive views that they share.
@@ -186,6 +202,7 @@ mod tests {
     fn only_a_reported_tail_may_be_ordered_again() {
         let period = |delivered: &[u32], unrepaired| ViewPeriod {
             view: view(3, A, &[A, B]).id,
+            sequencer: id(A),
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired,
             unsynchronized: false,
@@ -194,6 +211,20 @@ mod tests {
             |reported| unrepaired_tails(&[period(&[1, 2], reported)], &[period(&[1], false)]);
         assert_eq!(tail(true), BTreeSet::from([MessageId(2)]));
         assert!(tail(false).is_empty());
+    }
+
+    #[test]
+    fn unrepaired_tail_covers_only_the_term_of_its_sequencer() {
+        let period = |number, sequencer, delivered: &[u32]| ViewPeriod {
+            view: view(number, sequencer, &[sequencer]).id,
+            sequencer: id(sequencer),
+            delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
+            unrepaired: number == 5,
+            unsynchronized: false,
+        };
+        let ahead = [period(3, B, &[1]), period(4, A, &[2, 3]), period(5, A, &[])];
+        let behind = [period(3, B, &[]), period(4, A, &[]), period(5, A, &[2])];
+        assert_eq!(unrepaired_tails(&ahead, &behind), BTreeSet::from([MessageId(3)]));
     }
 
     #[test]
