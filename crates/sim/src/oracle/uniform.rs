@@ -34,10 +34,15 @@ pub fn check(h: &History) -> Option<Violation> {
     // For each receiver and author, the first ordered message that was delivered, and its view.
     let mut stream_starts: BTreeMap<(Incarnation, Incarnation), (MessageId, ViewId)> =
         BTreeMap::new();
+    // The numbers of the merged views that each member installed.
+    let mut merges: VecMap<Incarnation, Vec<u64>> = VecMap::new();
     for (incarnation, event) in h.entries.iter().filter_map(|f| Some((f.incarnation?, &f.event))) {
         match event {
             EventKind::View(view) => {
                 warned.remove(&incarnation);
+                if view.is_merge() {
+                    merges.entry(incarnation).or_default().push(view.id.id);
+                }
                 if let Some(before) = views.insert(incarnation, view.id) {
                     survivors_by_view.entry(before).or_default().push(incarnation);
                 }
@@ -74,8 +79,10 @@ pub fn check(h: &History) -> Option<Violation> {
             // A merged view can order a message for the second time. A member that joined in between
             // and has delivered a later message of the author must skip it to keep FIFO order.
             let start = stream_starts.get(&(*survivor, h.message(m).sender));
-            let started_later =
-                start.is_some_and(|(first, start_view)| *first > m && start_view.id < view.id);
+            let started_later = start.is_some_and(|(first, start_view)| {
+                let mut merged_views = merges.get(survivor).into_iter().flatten();
+                *first > m && merged_views.any(|id| (start_view.id + 1..=view.id).contains(id))
+            });
             (ordered_in.contains(&(m, view)) && !started_later)
                 || sending_views
                     .get(&m)
@@ -112,7 +119,9 @@ mod tests {
 
     #[test]
     fn only_a_joiner_with_a_later_message_may_skip_one_that_is_ordered_again() {
-        for (is_joiner, has_later) in [(true, true), (true, false), (false, true)] {
+        let cases =
+            [(true, true, true), (true, true, false), (true, false, true), (false, true, true)];
+        for (is_joiner, has_later, is_merge) in cases {
             let mut h = three_started_nodes();
             let members: &[Incarnation] = if is_joiner { &[A, B] } else { &[A, B, C] };
             for member in members {
@@ -125,11 +134,16 @@ mod tests {
                 let later = send(&mut h, B, None);
                 deliver(&mut h, C, later);
             }
-            install(&mut h, A, 5, A, &[A, B, C]);
-            install(&mut h, C, 5, A, &[A, B, C]);
+            let mut next = view(5, A, &[A, B, C]);
+            if is_merge {
+                next.subgroups = [view(3, A, &[A]), view(4, B, &[B, C])].into();
+            }
+            for member in [A, C] {
+                push(&mut h, member, EventKind::View(next.clone().into()));
+            }
             deliver(&mut h, A, m);
             install(&mut h, C, 6, C, &[C]);
-            assert_eq!(check(&h).is_none(), is_joiner && has_later);
+            assert_eq!(check(&h).is_none(), is_joiner && has_later && is_merge);
         }
     }
 

@@ -186,20 +186,33 @@ fn four_senders_share_a_port() {
     assert!(first >= last / 2, "{took:?}");
 }
 
-/// The queue of the port holds fewer than three minimum windows.
+/// Makes all other `members` send `bytes` each to A or to all, through ports whose queue holds fewer
+/// than three minimum windows. With `cross_traffic`, every member first sends a unicast to every member.
+/// Returns the utilization of A's port, and the drops per packet.
+fn overload(members: usize, to: Option<&str>, bytes: usize, cross_traffic: bool) -> (f64, f64) {
+    let link = Link::ethernet(10, 32_000);
+    let names: Vec<String> = (0..members).map(rgroups_sim::swarm::node_name).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut c = group(1, link, &names);
+    if cross_traffic {
+        for sender in &names {
+            for receiver in &names {
+                c.send(sender, &Outgoing::new(Some(receiver), 16_000));
+            }
+        }
+    }
+    let took = transfer(&mut c, &names[1..], &Outgoing::new(to, 10_000), bytes, "A");
+    let total = (members - 1) * bytes;
+    let used = utilization(link, total, *took.iter().max().unwrap());
+    let ports = if to.is_some() { 1 } else { members };
+    (used, c.network().path_drops() as f64 / (ports * total / link.mtu) as f64)
+}
+
 #[test]
 #[ignore = "needs time"]
 fn many_senders_do_not_collapse_a_port() {
-    let (link, bytes) = (Link::ethernet(10, 32_000), 400_000);
     for (members, to) in [(16, None), (30, Some("A"))] {
-        let names: Vec<String> = (0..members).map(rgroups_sim::swarm::node_name).collect();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let mut c = group(1, link, &names);
-        let took = transfer(&mut c, &names[1..], &Outgoing::new(to, 10_000), bytes, "A");
-        let total = (members - 1) * bytes;
-        let used = utilization(link, total, *took.iter().max().unwrap());
-        let ports = if to.is_some() { 1 } else { members };
-        let drops_per_packet = c.network().path_drops() as f64 / (ports * total / link.mtu) as f64;
+        let (used, drops_per_packet) = overload(members, to, 400_000, false);
         assert!(used >= 0.65 && drops_per_packet < 1.0, "{to:?}: {used}, {drops_per_packet}");
     }
 }
@@ -208,21 +221,8 @@ fn many_senders_do_not_collapse_a_port() {
 #[test]
 #[ignore = "needs time"]
 fn repeated_probes_do_not_displace_the_data() {
-    let (link, members, bytes) = (Link::ethernet(10, 32_000), 40, 100_000);
-    let names: Vec<String> = (0..members).map(rgroups_sim::swarm::node_name).collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut c = group(1, link, &names);
-    for from in &names {
-        for to in &names {
-            c.send(from, &Outgoing::new(Some(to), 16_000));
-        }
-    }
-    let took = transfer(&mut c, &names[1..], &Outgoing::new(None, 10_000), bytes, "A");
-    let total = (members - 1) * bytes;
-    let used = utilization(link, total, *took.iter().max().unwrap());
-    let drops_per_packet = c.network().path_drops() as f64 / (members * total / link.mtu) as f64;
-    println!("{:.0} % of the link, {drops_per_packet:.2} drops per packet", used * 100.0);
-    assert!(used >= 0.5 && drops_per_packet < 2.0);
+    let (used, drops_per_packet) = overload(40, None, 100_000, true);
+    assert!(used >= 0.5 && drops_per_packet < 2.0, "{used}, {drops_per_packet}");
 }
 
 #[test]

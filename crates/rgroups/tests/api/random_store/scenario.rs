@@ -74,13 +74,14 @@ impl App {
 
     async fn run_member(self, index: usize, host: Host) {
         let channel = loop {
+            let start = self.net.elapsed();
             let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
             match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
                 Ok(channel) => break channel,
                 // A join fails if the coordinator is unreachable for a minute. A supervisor retries it.
-                Err(ConnectError::Join { reason, .. })
+                Err(ConnectError::Join { .. })
                     if self.shared().has_network_fault
-                        && reason.contains("no coordinator does") =>
+                        && self.net.elapsed() >= start + secs(60) =>
                 {
                     self.shared().history.count("repeated join");
                 }
@@ -272,7 +273,6 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             app: App { net, shared },
             hosts,
             wanted: BTreeSet::new(),
-
             stopped_while_unhealthy: BTreeSet::new(),
         };
         (0..FOUNDERS.len()).for_each(|index| run.start(index));

@@ -471,9 +471,11 @@ impl<'a> TailChecker<'a> {
                 && q.to.is_merge()
                 && self.h.entries[q.at].at >= incomplete.since + MIN_REPORT_WAIT
         };
+        // A merge that a partition interrupts may proceed without another coordinator.
+        let start = merge_start(self.h, &p.to, incomplete.since).unwrap_or(incomplete.since);
         self.transitions.iter().any(still_merging)
             || (incarnations.iter().copied().chain(self.joined_by_skipped_merge(p)))
-                .any(|q| was_in_competing_view(self.h, &self.faults, q, p, incomplete))
+                .any(|q| was_in_competing_view(self.h, &self.faults, q, p, incomplete, start))
     }
 
     /// Returns the members that are both in the view that `p` installs and in a merged view that
@@ -655,6 +657,7 @@ fn was_in_competing_view(
     q: Incarnation,
     p: &Transition,
     incomplete: &FlushIncompleteEvent,
+    change_start: Time,
 ) -> bool {
     let local = h.id(p.incarnation);
     let member = |host: Host| {
@@ -665,12 +668,13 @@ fn was_in_competing_view(
             .filter_map(|m| h.incarnation_of(*m))
             .any(|process| h.incarnations[process.0].host == host)
     };
-    // The partition must overlap the wait, the arrival of the other coordinator's view, or the merge
-    // that created the awaited view. Such a merge may proceed without the other coordinator.
-    let since = merge_start(h, &p.to, incomplete.since).unwrap_or(incomplete.since);
+    // The partition must overlap the view change, or the arrival of the other coordinator's view.
     let is_partitioned = |competing_view_time: Time| {
         faults.link_outages(h).iter().copied().any(|(from, to, a, b)| {
-            from <= incomplete.at && to >= since.min(competing_view_time) && member(a) && member(b)
+            from <= incomplete.at
+                && to >= change_start.min(competing_view_time)
+                && member(a)
+                && member(b)
         })
     };
     let views = h.views_of(q);
@@ -697,12 +701,13 @@ fn was_in_competing_view(
         })
 }
 
-/// If `view` is a merged view, returns when one of its members last started a merge before `until`.
-fn merge_start(h: &History, view: &View, until: Time) -> Option<Time> {
+/// If `view` is a merged view, returns when the merge that created it started: the last one that a
+/// member of it started before any member waited for the view, at `first_wait`.
+fn merge_start(h: &History, view: &View, first_wait: Time) -> Option<Time> {
     if !view.is_merge() {
         return None;
     }
-    let starts = h.entries.iter().take_while(|entry| entry.at <= until).filter(|entry| {
+    let starts = h.entries.iter().take_while(|entry| entry.at <= first_wait).filter(|entry| {
         matches!(entry.event, EventKind::Trace(Trace::Merge { step: "started" }))
             && entry.incarnation.is_some_and(|leader| view.contains(h.id(leader)))
     });

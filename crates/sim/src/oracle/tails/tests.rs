@@ -207,6 +207,31 @@ fn competing_view_justifies_flush_incomplete_after_healing() {
 }
 
 #[test]
+fn partition_justifies_a_competing_view_only_during_the_merge() {
+    const D: Incarnation = Incarnation(3);
+    for is_during_merge in [true, false] {
+        let mut h = three_members_in_one_view();
+        add(&mut h, D, "D");
+        install(&mut h, D, 1, D, &[D]);
+        let started = || EventKind::Trace(Trace::Merge { step: "started" });
+        push(&mut h, B, started());
+        push(&mut h, A, EventKind::Partitioned([(Host(1), Host(2))].into()));
+        push(&mut h, A, EventKind::Partitioned([].into()));
+        let later = now(&h) + RECOVERY + LONGEST_WAIT;
+        if !is_during_merge {
+            push_at(&mut h, later, Some(B), started());
+        }
+        wait_for_view(&mut h, later);
+        install(&mut h, C, 9, C, &[C, B]);
+        let incomplete = Trace::FlushIncomplete { of: vec![id(A)] };
+        push_at(&mut h, later + MIN_REPORT_WAIT, Some(B), EventKind::Trace(incomplete));
+        let subgroups = [view(3, A, &[B, C]), view(1, D, &[D])].into();
+        push(&mut h, B, EventKind::View(Arc::new(View { subgroups, ..view(9, B, &[B, C, D]) })));
+        assert_eq!(check(&h).is_empty(), is_during_merge);
+    }
+}
+
+#[test]
 fn multicast_lost_in_partition_justifies_flush_incomplete() {
     let lost_in_partition = |to: usize, had_by: Option<Incarnation>| {
         both_report_incomplete(move |h| {
