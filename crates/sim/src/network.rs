@@ -161,10 +161,12 @@ impl Network {
         self.blocked_links.clear();
     }
 
-    /// Resets every link to `link`, and removes all partitions, link blocks and rules.
+    /// Resets every link to `link`, and removes all partitions, link blocks and rules. The queues
+    /// remain, so that later packets do not overtake those in flight.
     pub fn reset_faults(&mut self, link: Link) {
         let (largest, message_counter) = (self.largest, self.message_counter.take());
-        *self = Self { largest, message_counter, ..Self::new(link) };
+        let busy_until = std::mem::take(&mut self.busy_until);
+        *self = Self { largest, message_counter, busy_until, ..Self::new(link) };
     }
 
     /// Returns whether packets from `from` can reach `to`.

@@ -381,6 +381,7 @@ impl Streams {
                     let to_notify = stream.tear_down(from);
                     self.notify_closed(to_notify, true, cx);
                     self.remove_if_closed(id);
+                    self.expire_half_open(id, from, cx);
                 }
             }
         }
@@ -502,6 +503,21 @@ impl Streams {
                 Exit::PowerOff => Closing::Silent,
             };
             self.close(id, end, closing, cx);
+            if how == Exit::PowerOff {
+                self.expire_half_open(id, end, cx);
+            }
+        }
+    }
+
+    /// Schedules the keepalive timeout of a monitor connection whose `lost` end has vanished silently.
+    ///
+    /// Only the acceptor depends on it, because it never writes to the connection or closes it. The
+    /// opener gets no timeout, so that heartbeats alone must detect the failure.
+    fn expire_half_open(&self, id: u64, lost: End, cx: &mut Context<'_>) {
+        let is_monitor = self.streams.get(&id).is_some_and(|stream| stream.port != Port::Transport);
+        if is_monitor && lost == End::Opener {
+            let at = cx.now + self.kernel.monitor_timeout;
+            cx.out.push(Effect::Schedule(at, ConnectionEvent::KeepaliveTimeout(id)));
         }
     }
 
