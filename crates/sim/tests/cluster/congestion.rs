@@ -203,7 +203,7 @@ fn overload(members: usize, to: Option<&str>, bytes: usize, cross_traffic: bool)
     }
     let took = transfer(&mut c, &names[1..], &Outgoing::new(to, 10_000), bytes, "A");
     let total = (members - 1) * bytes;
-    let used = utilization(link, total, *took.iter().max().unwrap());
+    let used = utilization(link, total, *took.iter().max().expect("there are senders"));
     let ports = if to.is_some() { 1 } else { members };
     (used, c.network().path_drops() as f64 / (ports * total / link.mtu) as f64)
 }
