@@ -134,7 +134,7 @@ pub enum ConnectionEvent {
         /// The time at which the stall began.
         stalled_since: Time,
     },
-    /// Both ends abort a connection whose packets a firewall drops.
+    /// Both ends abort a connection whose packets a firewall drops, or that is half-open.
     KeepaliveTimeout(u64),
 }
 
@@ -381,7 +381,6 @@ impl Streams {
                     let to_notify = stream.tear_down(from);
                     self.notify_closed(to_notify, true, cx);
                     self.remove_if_closed(id);
-                    self.expire_half_open(id, from, cx);
                 }
             }
         }
@@ -503,21 +502,6 @@ impl Streams {
                 Exit::PowerOff => Closing::Silent,
             };
             self.close(id, end, closing, cx);
-            if how == Exit::PowerOff {
-                self.expire_half_open(id, end, cx);
-            }
-        }
-    }
-
-    /// Schedules the keepalive timeout of a monitor connection whose `lost` end has vanished silently.
-    ///
-    /// Only the acceptor depends on it, because it never writes to the connection or closes it. The
-    /// opener gets no timeout, so that heartbeats alone must detect the failure.
-    fn expire_half_open(&self, id: u64, lost: End, cx: &mut Context<'_>) {
-        let is_monitor = self.streams.get(&id).is_some_and(|stream| stream.port != Port::Transport);
-        if is_monitor && lost == End::Opener {
-            let at = cx.now + self.kernel.monitor_timeout;
-            cx.out.push(Effect::Schedule(at, ConnectionEvent::KeepaliveTimeout(id)));
         }
     }
 
@@ -549,8 +533,15 @@ impl Streams {
     }
 
     /// Schedules the retransmission of held segments after a partition has ended.
+    ///
+    /// Keepalive also ends the monitor connections that a fault has left half-open. The model uses the
+    /// latest possible time: a full timeout after the heal, as on a host that was suspended until then.
     pub fn healed(&mut self, cx: &mut Context<'_>) {
         for (&id, stream) in &self.streams {
+            if stream.port != Port::Transport && stream.is_released(End::Opener) {
+                let at = cx.now + self.kernel.monitor_timeout;
+                cx.out.push(Effect::Schedule(at, ConnectionEvent::KeepaliveTimeout(id)));
+            }
             for from in [End::Opener, End::Acceptor] {
                 if stream.has_held(from) {
                     let jitter = cx.rng.duration(Duration::ZERO, self.kernel.retransmit_delay);

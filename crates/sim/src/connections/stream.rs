@@ -242,6 +242,11 @@ impl Stream {
         self.black_holed || powered_off.contains(&b) || !net.reaches(a, b) || !net.reaches(b, a)
     }
 
+    /// Returns whether `end` has been closed, aborted or lost with its host.
+    pub(super) fn is_released(&self, end: End) -> bool {
+        matches!(self.at(end).state, EndState::Released)
+    }
+
     pub(super) fn has_held(&self, from: End) -> bool {
         !self.at(from).held.is_empty()
     }
