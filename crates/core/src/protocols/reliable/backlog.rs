@@ -10,9 +10,9 @@
 //! until `FlowEvent::Writable`.
 
 use crate::protocols::flow::{FragmentRefusal, fragment_of, message_range};
-use crate::protocols::sequencer::origin;
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities::is_rgroups;
+use crate::types::message::origin;
 use crate::wire::{Hints, ProtId};
 use crate::{
     AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,

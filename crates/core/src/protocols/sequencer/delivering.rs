@@ -8,14 +8,14 @@ use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
 use super::{Sequencer, is_non_final_fragment};
 use crate::types::capabilities;
-use crate::types::message::multicast_seqno;
+use crate::types::message::{multicast_seqno, origin};
 use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
     Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, VecMap,
-    View, ViewChange, wire,
+    View, ViewChange,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -521,11 +521,4 @@ impl Sequencer {
 /// Returns whether `m` is not a member yet and joins with the pending view.
 fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
     cx.group().pending_view.as_ref().is_some_and(|view| view.peer(m) == PeerChange::Joined)
-}
-
-/// Returns the author of a message that `src` has ordered, and the author's seqno.
-pub(crate) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
-    let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
-    let sender = if h.kind == SequencerKind::Bcast { src } else { m.unwrapped()?.0 };
-    Some((sender, h.seqno))
 }

@@ -42,7 +42,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use delivering::DeliveryState;
-pub(crate) use delivering::origin;
 use forwarding::{ForwardingMode, OwnMessages};
 use ordering::{Forwarded, OrderingQueue};
 use uniform::{ADVANCE, UniformDelivery};
