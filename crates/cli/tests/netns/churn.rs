@@ -24,8 +24,18 @@ const SETTLE_TIME: Duration = Duration::from_secs(70);
 const IDLE_TIME: Duration = Duration::from_secs(180);
 const MAX_CHURN_TIME: Duration = Duration::from_secs(900);
 
-/// The quantities that [`measure`] returns.
-const RESOURCES: [&str; 3] = ["descriptors", "idle bytes sent", "resident kB"];
+/// The permitted growth of anonymous memory, about 13 % of a member's resident size. The churn fills
+/// the bounded tables of names, addresses, verified senders and closing connections.
+const MAX_GROWTH_KB: u64 = 5_000;
+
+/// The resources that an idle member uses.
+#[derive(Debug)]
+struct Usage {
+    descriptors: usize,
+    bytes_sent: u64,
+    /// Resident memory without the pages of the executable, which the kernel may evict at any time.
+    anonymous_kb: u64,
+}
 
 fn short_lived_members_leave_nothing_behind_over_tcp() {
     assert_no_growth("tcp");
@@ -48,13 +58,13 @@ fn assert_no_growth(transport: &'static str) {
     churn(&world, 100..2_000, &key);
     let after = measure(&world, &group);
 
-    println!("{RESOURCES:?} of each member: {before:?} before, {after:?} after");
+    println!("usage of each member: {before:?} before, {after:?} after");
     exchange_messages(&mut group, "still a group");
     std::fs::remove_file(file).expect("removed");
     for (before, after) in before.iter().zip(&after) {
-        for ((resource, before), after) in RESOURCES.iter().zip(before).zip(after) {
-            assert!(after * 10 <= before * 12, "{resource} grew from {before} to {after}");
-        }
+        assert!(after.descriptors * 10 <= before.descriptors * 12, "descriptors grew");
+        assert!(after.bytes_sent * 10 <= before.bytes_sent * 12, "idle traffic grew");
+        assert!(after.anonymous_kb <= before.anonymous_kb + MAX_GROWTH_KB, "memory grew");
     }
 }
 
@@ -84,8 +94,8 @@ fn churn(world: &Topology, numbers: Range<usize>, key: &str) {
     });
 }
 
-/// Returns the [`RESOURCES`] of each member once the group is idle.
-fn measure(world: &Topology, group: &[Proc]) -> Vec<[u64; 3]> {
+/// Returns the [`Usage`] of each member once the group is idle.
+fn measure(world: &Topology, group: &[Proc]) -> Vec<Usage> {
     sleep(SETTLE_TIME);
     let sent: Vec<u64> = (1..=group.len()).map(|host| world.bytes_sent(host)).collect();
     sleep(IDLE_TIME);
@@ -94,10 +104,11 @@ fn measure(world: &Topology, group: &[Proc]) -> Vec<[u64; 3]> {
             std::fs::read_dir(format!("/proc/{}/fd", member.id())).expect("running").count();
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", member.id())).expect("running");
-        let resident = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
-        [descriptors as u64, world.bytes_sent(index + 1) - sent[index], resident.expect("VmRSS")]
+        let anonymous = status.lines().find_map(|line| {
+            line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok()
+        });
+        let bytes_sent = world.bytes_sent(index + 1) - sent[index];
+        Usage { descriptors, bytes_sent, anonymous_kb: anonymous.expect("RssAnon") }
     };
     group.iter().enumerate().map(resources).collect()
 }
