@@ -20,7 +20,7 @@ struct ViewPeriod {
     sequencer: Uuid,
     delivered: Vec<MessageId>,
     /// Whether the member keeps no copies with which to repair a tail, and ended the view with
-    /// `FlushIncomplete`.
+    /// a `FlushIncomplete` that names the sequencer.
     unrepaired: bool,
     /// Whether the member raised `NotSynchronous` for the view that ended this one.
     unsynchronized: bool,
@@ -81,10 +81,12 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
                     unsynchronized: false,
                 })
             }
-            EventKind::Trace(Trace::FlushIncomplete { .. })
+            EventKind::Trace(Trace::FlushIncomplete { of })
                 if !capabilities::repairs_tails(h.id(incarnation)) =>
             {
-                periods.last_mut().into_iter().for_each(|s| s.unrepaired = true);
+                if let Some(period) = periods.last_mut() {
+                    period.unrepaired |= of.contains(&period.sequencer);
+                }
             }
             EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).ordered =>
@@ -211,6 +213,16 @@ mod tests {
             |reported| unrepaired_tails(&[period(&[1, 2], reported)], &[period(&[1], false)]);
         assert_eq!(tail(true), BTreeSet::from([MessageId(2)]));
         assert!(tail(false).is_empty());
+    }
+
+    #[test]
+    fn tail_is_unrepaired_only_if_the_report_names_the_sequencer() {
+        for named in [A, C] {
+            let mut h = three_members_in_one_view();
+            h.incarnations[B.0].id = capabilities::tagged(2 << 32, 7, 0);
+            push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(named)] }));
+            assert_eq!(periods(&h, B).last().unwrap().unrepaired, named == A);
+        }
     }
 
     #[test]

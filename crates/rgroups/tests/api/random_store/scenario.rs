@@ -79,8 +79,9 @@ impl App {
             match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
                 Ok(channel) => break channel,
                 // A join fails if the coordinator is unreachable for a minute. A supervisor retries it.
-                Err(ConnectError::Join { .. })
+                Err(ConnectError::Join { reason, .. })
                     if self.shared().has_network_fault
+                        && reason.contains("no coordinator does")
                         && self.net.elapsed() >= start + secs(60) =>
                 {
                     self.shared().history.count("repeated join");

@@ -702,7 +702,8 @@ fn was_in_competing_view(
 }
 
 /// If `view` is a merged view, returns when the merge that created it started: the last one that a
-/// member of it started before any member waited for the view, at `first_wait`.
+/// member of it started before any member waited for the view, at `first_wait`. If several
+/// leaders were merging, the result can be too late, which only narrows the exemption.
 fn merge_start(h: &History, view: &View, first_wait: Time) -> Option<Time> {
     if !view.is_merge() {
         return None;
