@@ -243,8 +243,7 @@ impl Backlog {
             let taken: Vec<QueuedMessage> = queue.list.drain(range).collect();
             for mut w in taken {
                 self.forget(&w);
-                let reason = cause.refusal(|| by(dest));
-                cx.discard(&mut w.msg, reason);
+                cx.discard(&mut w.msg, cause.refusal(|| by(dest)));
             }
             self.end_if_empty(dest, cx);
         }

@@ -308,7 +308,7 @@ impl Sequencer {
         self.deliver_buffered(cx);
         self.drop_held_and_delivered(cx);
         if self.orders_forwards() {
-            self.ordering.order_held();
+            self.ordering.order_held(view);
         }
         self.schedule_send_queued(cx);
     }

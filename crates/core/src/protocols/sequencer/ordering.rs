@@ -140,9 +140,11 @@ impl OrderingQueue {
         self.queue.extend((0..own).map(|_| QueueEntry::OwnMessages));
     }
 
-    /// Queues the forwards that arrived before the view.
-    pub(super) fn order_held(&mut self) {
-        self.queue.extend(core::mem::take(&mut self.held).into_iter().map(QueueEntry::Forwarded));
+    /// Queues the forwards that arrived before `view`, except those that wait for a later view.
+    pub(super) fn order_held(&mut self, view: &View) {
+        let (due, early) = self.held.drain(..).partition(|f| f.restart_view <= view_number(view));
+        self.held = early;
+        self.queue.extend(due.into_iter().map(QueueEntry::Forwarded));
     }
 
     /// Stops ordering, and holds the queued forwards.
@@ -184,7 +186,9 @@ impl OrderingQueue {
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         self.resign();
         self.restarts.clear();
-        self.held.drain(..).for_each(|f| f.return_credit(cx));
+        for f in self.held.drain(..) {
+            f.return_credit(cx);
+        }
     }
 }
 

@@ -240,6 +240,9 @@ fn forward_for_a_merged_view_is_not_ordered_before_that_view() {
     multicast_text(&mut g[1], "early");
     exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), [""; 0]);
+    g[0].install(view(2, &[1, 2]));
+    exchange(&mut g, no_loss);
+    assert_eq!(texts(&mut g[0]), [""; 0], "an intermediate view released the forward");
     g[0].install(Arc::new(merged));
     exchange(&mut g, no_loss);
     assert_eq!(texts(&mut g[0]), ["early"]);
