@@ -205,15 +205,18 @@ impl History {
 
     /// Returns whether the state of `reader` lacks a message of `publisher` and has a later one.
     /// Limit: incomplete state provider.
+    ///
+    /// Messages whose calls overlap can have either order. In particular, `publish_and_wait` sends its
+    /// message long before it returns.
     pub(super) fn state_has_hole(&self, reader: usize, publisher: Address) -> bool {
         let reader = &self.readers[reader];
         let (included, missing): (Vec<_>, Vec<_>) = self
             .messages
             .iter()
-            .filter(|message| message.route == reader.route)
+            .filter(|message| message.route == reader.route && !message.is_refused)
             .filter(|message| self.is_listed(message.sender, &[publisher]))
             .partition(|message| reader.has_in_state(message.id));
-        missing.iter().any(|message| included.iter().any(|later| message.precedes(later)))
+        missing.iter().any(|message| included.iter().any(|other| !other.precedes(message)))
     }
 
     pub(super) fn print(&self) {
