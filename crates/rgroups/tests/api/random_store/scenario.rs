@@ -476,8 +476,9 @@ impl Run {
     fn needs_stopped_voter(&self, status: &StoreStatus) -> bool {
         let is_stopped = |name: &str| self.wanted.iter().all(|index| name != format!("R{index}"));
         let is_excused = |name: &String| self.stopped_while_unhealthy.contains(name);
-        if status.id.is_none() {
-            // The member cannot name the voters if all of them stopped before it met one.
+        if status.voters.is_empty() {
+            // The member cannot name the voters if all of them stopped before it met one. A restarted
+            // standby then still knows the store's id.
             let voters = &self.app.shared().voters;
             return voters.iter().all(|name| is_stopped(name)) && voters.iter().any(is_excused);
         }
