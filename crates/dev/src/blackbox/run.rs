@@ -254,6 +254,8 @@ impl Run {
 
     /// Requires a synchronous multicast and a flush to succeed at every member.
     fn confirm(&mut self) -> Result<()> {
+        // The first synchronous multicast after a lost sequencer tail reports that loss, once.
+        let mut may_report_loss = check::reports_lost_sequencer_tail(&self.cluster.history);
         // An overloaded machine can still exclude a member, which fails these calls legitimately.
         for attempts_left in (0..3).rev() {
             if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
@@ -275,7 +277,9 @@ impl Run {
             if failed.is_empty() {
                 break;
             }
-            if views(&self.cluster) == views_before || attempts_left == 0 {
+            let is_explained = may_report_loss || views(&self.cluster) != views_before;
+            may_report_loss = false;
+            if !is_explained || attempts_left == 0 {
                 self.problems.push(format!("the final send or flush failed at {failed:?}"));
                 break;
             }

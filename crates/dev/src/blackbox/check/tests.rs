@@ -528,3 +528,22 @@ fn a_publish_must_not_fail() {
     s.log(A, Record::Route(RouteRecord::Error("deadlock".into())));
     s.expect(&[Rule::Publish]);
 }
+
+#[test]
+fn lost_sequencer_tail_requires_total_order_and_a_report() {
+    for (ordering, is_reported, expected) in [
+        (Ordering::Total, true, true),
+        (Ordering::Total, false, false),
+        (Ordering::Fifo, true, false),
+    ] {
+        let mut s = HistoryBuilder::new(Stack::TcpNew, ordering);
+        if is_reported {
+            s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
+        }
+        s.view(&[B, C], 2, &[B, C]);
+        for member in &mut s.history.members {
+            member.survived = member.id != A;
+        }
+        assert_eq!(super::reports_lost_sequencer_tail(&s.history), expected);
+    }
+}
