@@ -19,7 +19,9 @@ impl Node {
         let kind = transport.as_ref().map_or(TransportKind::Udp, TransportConfig::kind);
         let links = match &transport {
             Some(TransportConfig::Tcp(c)) => LinkConfig::from(c),
-            _ => LinkConfig::default(),
+            Some(TransportConfig::Udp(_) | TransportConfig::InProcess(_)) | None => {
+                LinkConfig::default()
+            }
         };
         let mut node =
             Node::from_layers(layers, kind, LinkConfig { wire: plan.wire(), ..links }, env);

@@ -199,7 +199,7 @@ impl SendWindows {
     fn get_or_insert(&mut self, queue: QueueId) -> Option<&mut Window> {
         match queue {
             QueueId::Unicast(to) => Some(self.unicast.entry(to).or_default()),
-            _ => self.get_mut(queue),
+            QueueId::Multicast | QueueId::Free => self.get_mut(queue),
         }
     }
 

@@ -94,7 +94,21 @@ fn may_share(service: Facility) -> bool {
         Facility::FailureDetection | Facility::Faults | Facility::Discovery => true,
         // Any discovery layer can send the response to an observer.
         Facility::Service(id) => id == crate::protocols::observer::REPORTS,
-        _ => false,
+        Facility::Transport
+        | Facility::MergeDetection
+        | Facility::Verification
+        | Facility::ReliableMulticast
+        | Facility::ReliableUnicast
+        | Facility::Stability
+        | Facility::Membership
+        | Facility::MulticastCredits
+        | Facility::UnicastCredits
+        | Facility::Fragmentation
+        | Facility::SyncSends
+        | Facility::Barrier
+        | Facility::StateTransfer
+        | Facility::TotalOrder
+        | Facility::Admission => false,
     }
 }
 

@@ -137,7 +137,13 @@ impl Stack {
         let owner = match ev {
             NetEvent::Discovery(_) => ProtId::MPING,
             NetEvent::Stream(owner, _) | NetEvent::Lookup(owner, _) => *owner,
-            _ => return 0,
+            NetEvent::Frame { .. }
+            | NetEvent::Run { .. }
+            | NetEvent::Foreign { .. }
+            | NetEvent::Undecodable { .. }
+            | NetEvent::ConnectionLost(_)
+            | NetEvent::ConnectionOpened(_)
+            | NetEvent::ConnectionRefused(_) => return 0,
         };
         self.info.iter().position(|i| i.id == Some(owner)).unwrap_or(0)
     }

@@ -42,7 +42,11 @@ impl Extension {
                 let entries = Some(a.entries.iter().map(entry).collect());
                 Some(Self { flags: a.base.flags, entries })
             }
-            _ => None,
+            Address::Uuid(_)
+            | Address::Ip(_)
+            | Address::Site(_)
+            | Address::SiteMaster(_)
+            | Address::Millis(_) => None,
         }
     }
 

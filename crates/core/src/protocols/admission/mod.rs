@@ -276,7 +276,10 @@ impl Admission {
         let dest = match &send.message.dest {
             Some(a @ (Address::Uuid(_) | Address::Flags(_) | Address::Extended(_))) => a.uuid(),
             // Physical and site addresses are left to the layers that handle them.
-            _ => None,
+            Some(
+                Address::Ip(_) | Address::Site(_) | Address::SiteMaster(_) | Address::Millis(_),
+            )
+            | None => None,
         };
         let subset = send.sync.iter().flat_map(|s| s.to.iter().flatten().copied());
         if let Some(non_member) = dest.into_iter().chain(subset).find(|m| !cx.is_member(*m)) {
@@ -427,7 +430,9 @@ impl Admission {
             Some(PendingLocation::Above) => {
                 return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause });
             }
-            Some(_) => {}
+            Some(
+                PendingLocation::Timed | PendingLocation::Below | PendingLocation::StateTransfer,
+            ) => {}
         }
         self.expired += u64::from(cause == Withdrawal::Expired);
         let found = self.waiting.iter().find_map(|(key, queue)| {

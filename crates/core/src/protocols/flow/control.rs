@@ -81,7 +81,9 @@ impl Protocol for FlowControl {
     fn spec(&self) -> Spec {
         let (traffic, provides): (_, &'static [Facility]) = match self.pool {
             Pool::Unicast => (Traffic::Unicast, &[Facility::UnicastCredits]),
-            _ => (Traffic::Multicast, &[Facility::MulticastCredits]),
+            Pool::Multicast | Pool::Exempt | Pool::Ordered => {
+                (Traffic::Multicast, &[Facility::MulticastCredits])
+            }
         };
         Spec {
             interests: Interests {

@@ -339,10 +339,12 @@ impl Incoming {
             _ if self.unconsumed > 0 || crosses => LossEvidence::Inconclusive,
             // Keep the deadline, so that frequent requests do not postpone it indefinitely.
             Some(same @ (LossEvidence::ConfirmedAt(_) | LossEvidence::GrantInFlight(_))) => same,
-            _ if self.grants == AckState::Acknowledged => {
-                LossEvidence::ConfirmedAt(now + QUIET_PERIOD)
-            }
-            _ => LossEvidence::GrantInFlight(now + RECHECK),
+            Some(LossEvidence::Inconclusive) | None => match self.grants {
+                AckState::Acknowledged => LossEvidence::ConfirmedAt(now + QUIET_PERIOD),
+                AckState::SeqnoUnknown | AckState::AwaitingAck(_) => {
+                    LossEvidence::GrantInFlight(now + RECHECK)
+                }
+            },
         };
         self.pending = Some(PendingRequest { remaining: amount, partly_granted: false, evidence });
         (available > 0).then(|| self.grant(0, now))

@@ -216,10 +216,14 @@ impl FlowControl {
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Unicast => WindowKind::UnicastReceive,
-            // GMS defers the multicasts that follow a pending view. With view synchrony, reliable
-            // multicast holds them instead, and releases them only after the view is installed.
-            _ if cx.group().pending_view.is_some() || are_multicasts_held(cx) => return true,
-            _ => WindowKind::Multicast,
+            Pool::Multicast | Pool::Exempt | Pool::Ordered => {
+                // GMS defers the multicasts that follow a pending view. With view synchrony, reliable
+                // multicast holds them instead, and releases them only after the view is installed.
+                if cx.group().pending_view.is_some() || are_multicasts_held(cx) {
+                    return true;
+                }
+                WindowKind::Multicast
+            }
         };
         windows(cx).any(|w| w.peer == from && w.kind == kind && w.known > w.delivered)
     }

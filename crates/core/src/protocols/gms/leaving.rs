@@ -267,7 +267,13 @@ impl Gms {
                               a sender or could not exchange packets with another member";
                 cx.notify_app(AppEvent::Rejoining { reason: reason.into() });
             }
-            _ => cx.drop_from_peer(DropReason::Stale, Some(src)),
+            Role::Idle
+            | Role::Discovering
+            | Role::Pausing
+            | Role::Joining { .. }
+            | Role::Member
+            | Role::Coordinator
+            | Role::Left => cx.drop_from_peer(DropReason::Stale, Some(src)),
         }
     }
 

@@ -243,7 +243,8 @@ impl Backlog {
             let taken: Vec<QueuedMessage> = queue.list.drain(range).collect();
             for mut w in taken {
                 self.forget(&w);
-                cx.discard(&mut w.msg, cause.refusal(|| by(dest)));
+                let reason = cause.refusal(|| by(dest));
+                cx.discard(&mut w.msg, reason);
             }
             self.end_if_empty(dest, cx);
         }

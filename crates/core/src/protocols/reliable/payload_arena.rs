@@ -39,7 +39,13 @@ impl PayloadArena {
             | Body::User(_, b) => self.copy_out(b),
             Body::Opaque(payload) => self.copy_out(&mut payload.bytes),
             // These bodies are empty or were allocated during decoding.
-            _ => {}
+            Body::Bytes(None)
+            | Body::Nio { bytes: None, .. }
+            | Body::Empty
+            | Body::Object(_)
+            | Body::Long(_)
+            | Body::Composite(_)
+            | Body::Batch { .. } => {}
         }
     }
 

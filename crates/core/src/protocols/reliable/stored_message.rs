@@ -187,7 +187,9 @@ impl SharedFields {
     pub(super) fn copy(&self, seqno: i64, stored: &StoredMessage) -> wire::Message {
         match stored {
             StoredMessage::Full(m) => wire::Message::clone(m),
-            _ => self.restore(seqno, stored.clone()),
+            StoredMessage::Plain { .. } | StoredMessage::Encoded { .. } => {
+                self.restore(seqno, stored.clone())
+            }
         }
     }
 

@@ -79,6 +79,12 @@ impl Forwarded {
         restarts.get(&self.from).is_none_or(|restart| self.restart_view >= restart.required)
     }
 
+    /// Returns whether the message may be ordered in `view`. A restart for a merged view waits for
+    /// that view, which discards the author's older messages.
+    fn is_due_in(&self, view: &View) -> bool {
+        self.restart_view <= view_number(view)
+    }
+
     /// Adds the message's credit to `credit_to_return`, the credit that the caller returns in one
     /// step.
     fn add_to(&self, credit_to_return: &mut Vec<Consumed>) {
@@ -142,7 +148,7 @@ impl OrderingQueue {
 
     /// Queues the forwards that arrived before `view`, except those that wait for a later view.
     pub(super) fn order_held(&mut self, view: &View) {
-        let (due, early) = self.held.drain(..).partition(|f| f.restart_view <= view_number(view));
+        let (due, early) = self.held.drain(..).partition(|f| f.is_due_in(view));
         self.held = early;
         self.queue.extend(due.into_iter().map(QueueEntry::Forwarded));
     }
@@ -268,12 +274,11 @@ impl Sequencer {
 
     fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         self.counters.received_forwards += 1;
-        // A restart for a merged view waits for that view, which discards the author's older messages.
-        let has_view = Some(f.restart_view) <= self.view.as_deref().map(view_number);
+        let is_due = self.view.as_deref().is_some_and(|view| f.is_due_in(view));
         if !f.is_current(&self.ordering.restarts) {
             self.counters.outdated += 1;
             f.return_credit(cx);
-        } else if has_view && self.orders_forwards() {
+        } else if is_due && self.orders_forwards() {
             self.ordering.queue.push_back(QueueEntry::Forwarded(f));
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);

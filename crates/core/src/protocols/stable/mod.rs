@@ -382,7 +382,13 @@ impl Stable {
                 cx.drop_from_peer(DropReason::Malformed, Some(from));
             }
             None => self.malformed(from, cx),
-            Some(_) => cx.drop_from_peer(DropReason::Stale, Some(from)),
+            Some(
+                Decoded::JGroupsReport(_)
+                | Decoded::JGroupsResult(_)
+                | Decoded::Report(_)
+                | Decoded::Vector(..)
+                | Decoded::Solicitation,
+            ) => cx.drop_from_peer(DropReason::Stale, Some(from)),
         }
     }
 

@@ -278,7 +278,9 @@ impl StateTransfer {
             RequestPhase::Streaming(out) if out.awaits_requester() => {
                 Some((*to, out.last_activity + idle_timeout))
             }
-            _ => None,
+            RequestPhase::Streaming(_)
+            | RequestPhase::Waiting { .. }
+            | RequestPhase::AwaitingApplication { .. } => None,
         });
         let (late, waiting): (Vec<_>, Vec<_>) = streaming.partition(|(_, at)| *at <= cx.now);
         for (to, _) in late {

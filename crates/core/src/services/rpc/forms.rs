@@ -130,7 +130,13 @@ pub(crate) fn read_request(
             };
             (PayloadFormat::Object, call.map(|call| Invocation::Values(call).into()))
         }
-        _ => (PayloadFormat::Object, None),
+        Body::Object(None)
+        | Body::Long(_)
+        | Body::Composite(_)
+        | Body::Fragment(_)
+        | Body::Batch { .. }
+        | Body::User(..)
+        | Body::Opaque(_) => (PayloadFormat::Object, None),
     }
 }
 
@@ -373,7 +379,11 @@ fn value_of(body: &Body) -> Option<Value> {
             Object::Wrapped(Some(buffer)) => Value::decode_buffer(buffer.clone()).ok()?,
             other => Value::from(other),
         },
-        _ => return None,
+        Body::Composite(_)
+        | Body::Fragment(_)
+        | Body::Batch { .. }
+        | Body::User(..)
+        | Body::Opaque(_) => return None,
     })
 }
 
