@@ -461,25 +461,27 @@ fn check_synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     }
 }
 
-/// Warns if members retain no delivered messages, without which total order does not survive a
+/// Checks that members retain delivered messages, without which total order does not survive a
 /// change of sequencer.
 fn check_sequencer(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+    const RISK: &str =
+        "when the sequencer changes, members can lose or reorder the messages of live senders";
     if plan.find("SEQUENCER").is_none() {
         return;
     }
-    let (cause, remedy) = if plan.find("NAKACK4").is_some() {
-        ("NAKACK4", "use NAKACK2, as in udp.xml and tcp.xml")
+    if plan.find("NAKACK4").is_some() {
+        let what = format!("SEQUENCER with NAKACK4 is not supported: {RISK}");
+        let hint = "replace NAKACK4 with NAKACK2, STABLE and MFC on all members, as in udp.xml and \
+                    tcp.xml, or remove SEQUENCER";
+        let causes = [("SEQUENCER", ""), ("NAKACK4", "")];
+        problems.push(PlanProblem::error(&causes, what).with_hint(hint));
     } else if value::<bool>(plan, "NAKACK2", "discard_delivered_msgs") == Some(true) {
-        ("NAKACK2.discard_delivered_msgs=true", "set it to false")
-    } else {
-        return;
-    };
-    let what = format!(
-        "SEQUENCER with {cause}: when the sequencer changes, members can lose or reorder the \
-         messages of live senders; {remedy}"
-    );
-    let causes = [("SEQUENCER", ""), ("NAKACK2", "discard_delivered_msgs")];
-    problems.push(PlanProblem::warning(&causes, what));
+        // This is only a warning, because many existing stack files set the attribute.
+        let what =
+            format!("SEQUENCER with NAKACK2.discard_delivered_msgs=true: {RISK}; set it to false");
+        let causes = [("SEQUENCER", ""), ("NAKACK2", "discard_delivered_msgs")];
+        problems.push(PlanProblem::warning(&causes, what));
+    }
 }
 
 /// Checks the level and the position of COMPRESS.
@@ -488,12 +490,9 @@ fn check_compression(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         let what = format!("COMPRESS.compression_level={level}: the level must be from 0 to 9");
         problems.push(PlanProblem::error(&[("COMPRESS", "compression_level")], what));
     }
-    let nakack = plan.first_of(&["NAKACK2", "NAKACK4"]);
-    if plan.is_below(nakack, "COMPRESS") && plan.is_below("COMPRESS", "SEQUENCER") {
-        let what = format!(
-            "COMPRESS is between {nakack} and SEQUENCER, but {nakack} must read the messages that \
-             SEQUENCER wraps; move COMPRESS above SEQUENCER on all members"
-        );
+    if plan.is_below("NAKACK2", "COMPRESS") && plan.is_below("COMPRESS", "SEQUENCER") {
+        let what = "COMPRESS is between NAKACK2 and SEQUENCER, but NAKACK2 must read the messages \
+                    that SEQUENCER wraps; move COMPRESS above SEQUENCER on all members";
         problems.push(PlanProblem::error(&[("COMPRESS", "")], what));
     }
 }

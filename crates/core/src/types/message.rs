@@ -3,7 +3,7 @@
 
 use crate::types::send::SyncRequest;
 use crate::types::token::{Receipt, SendToken};
-use crate::wire::header::{CorrelatorKind, GmsHeader, GmsKind, NakAckHeader, SequencerKind};
+use crate::wire::header::{CorrelatorKind, GmsHeader, GmsKind, NakAckHeader};
 use crate::wire::{Header, ProtId};
 use crate::{Uuid, wire};
 use alloc::boxed::Box;
@@ -99,13 +99,6 @@ pub fn multicast_seqno(m: &wire::Message) -> Option<i64> {
         Header::NakAck(NakAckHeader::Msg(n)) => Some(*n),
         _ => None,
     })
-}
-
-/// Returns the author of a message that `src` has ordered, and the author's seqno.
-pub(crate) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
-    let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
-    let sender = if h.kind == SequencerKind::Bcast { src } else { m.unwrapped()?.0 };
-    Some((sender, h.seqno))
 }
 
 /// Returns whether the message is an RPC request.

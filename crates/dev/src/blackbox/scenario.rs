@@ -34,7 +34,7 @@ pub(crate) enum Ordering {
     Fifo,
     /// View synchrony; not available on `udp-new` and `tcp-new`.
     ViewSynchrony,
-    /// Total order, which includes view synchrony where that is available.
+    /// Total order, which includes view synchrony; not available on `udp-new` and `tcp-new`.
     Total,
 }
 
@@ -68,7 +68,7 @@ impl Scenario {
                 keyed: false,
             })
         });
-        let valid = all.filter(|s| s.ordering != Ordering::ViewSynchrony || s.has_tail_repair());
+        let valid = all.filter(|s| s.ordering == Ordering::Fifo || s.has_tail_repair());
         valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self {
             seed,
             keyed: seed % 3 == 0,
@@ -83,7 +83,7 @@ impl Scenario {
     }
 
     pub(crate) fn has_view_synchrony(&self) -> bool {
-        self.has_tail_repair() && self.ordering != Ordering::Fifo
+        self.ordering != Ordering::Fifo
     }
 
     /// Returns whether the members on `host` are voters.

@@ -9,7 +9,7 @@ const RUNS: [(&str, &str, &str); 4] = [
     ("udp", "total", "TotalOrder"),
     ("tcp", "view-synchrony", "ViewSynchrony"),
     ("udp-new", "fifo", "Fifo"),
-    ("tcp-new", "total", "TotalOrder"),
+    ("tcp-new", "fifo", "Fifo"),
 ];
 
 /// Rules that every run must have applied at least once.

@@ -36,8 +36,9 @@ pub enum Event {
     /// - In total order, the messages of a removed sequencer include those that it ordered for
     ///   other members. A JGroups member that survives the sequencer may deliver those in a
     ///   different order.
-    /// - With NAKACK4, the event also names a sequencer that a merge replaces, although it remains
-    ///   a member. Its subgroup may differ in the last messages that it ordered.
+    /// - With `NAKACK2.discard_delivered_msgs`, the event also names a sequencer that a merge
+    ///   replaces, although it remains a member. Its subgroup may differ in the last messages that
+    ///   it ordered.
     /// - The event can name a member that was only in views that this member skipped. That member's
     ///   ordered messages are not delivered here.
     FlushIncomplete {

@@ -410,13 +410,20 @@ fn total_order_is_refused_with_nakack4() {
 }
 
 #[test]
-fn file_with_sequencer_and_no_tail_repair_loads_with_a_warning() {
+fn file_with_sequencer_on_nakack4_is_refused_with_a_hint() {
     let native = stack("<MFC/><UFC/><SEQUENCER/>");
     let nakack4 = native.replace("pbcast.NAKACK2", "NAKACK4").replace("<pbcast.STABLE/>", "");
+    let report = refusal(&loader(), &nakack4);
+    assert!(report.contains("SEQUENCER with NAKACK4 is not supported"), "{report}");
+    assert!(report.contains("replace NAKACK4 with NAKACK2"), "{report}");
+    loader().load_xml(&nakack4.replace("<SEQUENCER/>", "")).expect("valid without SEQUENCER");
+}
+
+#[test]
+fn file_with_sequencer_and_no_tail_repair_loads_with_a_warning() {
+    let native = stack("<MFC/><UFC/><SEQUENCER/>");
     let discarding = native.replace("NAKACK2", "NAKACK2 discard_delivered_msgs='true'");
-    for (xml, tier) in
-        [(native, Tier::Native), (nakack4, Tier::Compatible), (discarding, Tier::Compatible)]
-    {
+    for (xml, tier) in [(native, Tier::Native), (discarding, Tier::Compatible)] {
         let config = loader().load_xml(&xml).expect("valid");
         let warnings = messages(&config, Severity::Warning);
         let warns = warnings.iter().any(|w| w.starts_with("SEQUENCER with NAKACK"));

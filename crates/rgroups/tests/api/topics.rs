@@ -205,7 +205,6 @@ fn small_and_fragmented_messages_arrive_in_order_on_every_stack() {
         Config::udp(),
         Config::from_plan(StackPlan::udp_new()),
         Config::udp().with_total_order().unwrap(),
-        Config::from_plan(StackPlan::udp_new()).insert_above("GMS", "SEQUENCER").unwrap(),
     ] {
         simulate(async |net| {
             let [a, b, _without_subscription] = start_with(&net, &config).await;

@@ -50,6 +50,13 @@ const LARGE_GROUP_EVERY: u64 = 1_000;
 /// Pairs of a feature and another feature that it requires.
 const REQUIRES: [(Feature, Feature); 1] = [(Feature::Maps, Feature::TotalOrder)];
 
+/// The features that need NAKACK2.
+const NEED_NAKACK2: [Feature; 3] = [Feature::ViewSynchrony, Feature::TotalOrder, Feature::Maps];
+
+/// The fraction of seeds that have NAKACK4 and UNICAST4. These seeds and those with
+/// [`Feature::Variants`] are in the compatible tier, which gets less than a fifth of a swarm.
+const WINDOW_BASED_PROBABILITY: f64 = 0.1;
+
 /// Returns the fraction of seeds that have `feature`.
 fn feature_probability(feature: Feature) -> f64 {
     match feature {
@@ -66,7 +73,8 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::DiscoveryStore
         | Feature::ClusterKey
         | Feature::Ethernet => 0.25,
-        Feature::Counters | Feature::Maps | Feature::Variants | Feature::Proxies => 0.15,
+        Feature::Counters | Feature::Maps | Feature::Proxies => 0.15,
+        Feature::Variants => 0.08,
     }
 }
 
@@ -94,7 +102,13 @@ impl Generator {
     fn allows(&self, feature: Feature, stack: Stack) -> bool {
         let mut needed = REQUIRES.iter().filter(|(f, _)| *f == feature);
         needed.all(|(_, n)| self.features.get(n) != Some(&false))
-            && (feature != Feature::ViewSynchrony || stack == Stack::CreditBased)
+            && (!NEED_NAKACK2.contains(&feature) || stack == Stack::CreditBased)
+    }
+
+    /// Returns whether a pinned choice rules out NAKACK4.
+    fn needs_nakack2(&self) -> bool {
+        self.uniform == Some(true)
+            || NEED_NAKACK2.iter().any(|f| self.features.get(f) == Some(&true))
     }
 
     /// Draws the spec of `seed`. Every choice consumes its random number even if it is pinned, so
@@ -102,7 +116,7 @@ impl Generator {
     fn draw(&self, seed: u64) -> RunSpec {
         let rng = &mut Rng::new(seed ^ 0x5eed_0000_0000_0100);
         let mut run_spec = RunSpec::new(pick(rng, Profile::ALL), pick(rng, &MEMBERS));
-        let windows = rng.chance(0.4) && self.features.get(&Feature::ViewSynchrony) != Some(&true);
+        let windows = rng.chance(WINDOW_BASED_PROBABILITY) && !self.needs_nakack2();
         run_spec.stack =
             self.stack.unwrap_or(if windows { Stack::WindowBased } else { Stack::CreditBased });
         for feature in Feature::ALL.iter().copied().filter(|f| {
@@ -177,7 +191,7 @@ mod tests {
     fn every_valid_feature_pair_is_drawn() {
         let mut seen = BTreeSet::new();
         let mut sizes = BTreeSet::new();
-        for run_spec in (0..2_000).map(|seed| Generator::default().run_spec(seed)) {
+        for run_spec in (0..20_000).map(|seed| Generator::default().run_spec(seed)) {
             let features = run_spec.features();
             sizes.insert(run_spec.members);
             for a in &features {
@@ -185,13 +199,16 @@ mod tests {
             }
         }
         let n = Feature::ALL.len();
-        assert_eq!(seen.len(), n * n + (n - 1) * (n - 1), "all but view synchrony on NAKACK4");
+        let on_nakack4 = n - NEED_NAKACK2.len();
+        assert_eq!(seen.len(), n * n + on_nakack4 * on_nakack4);
         assert_eq!(sizes, (2..=9).chain([LARGE_GROUP]).collect());
     }
 
     #[test]
     fn every_drawn_task_is_valid() {
-        for generator in [Generator::default(), pinning(Feature::ViewSynchrony, true)] {
+        let uniform = Generator { uniform: Some(true), ..Generator::default() };
+        let pinned = NEED_NAKACK2.map(|feature| pinning(feature, true));
+        for generator in [Generator::default(), uniform].into_iter().chain(pinned) {
             for seed in 0..200 {
                 let drawn = Configuration::draw(seed, &generator.run_spec(seed));
                 assert_eq!(drawn.validate(), Ok(()), "seed {seed}");

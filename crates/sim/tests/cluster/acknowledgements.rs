@@ -23,6 +23,17 @@ fn presets() -> [StackPlan; 4] {
     [StackPlan::udp(), StackPlan::udp_new(), StackPlan::tcp(hosts()), StackPlan::tcp_new(hosts())]
 }
 
+/// Like [`presets`], with NAKACK2 without tail repair in place of NAKACK4, which allows no SEQUENCER.
+fn orderable_stacks() -> [StackPlan; 4] {
+    let tcp = StackPlan::tcp(transport_addresses(3));
+    [StackPlan::udp(), without_repair(StackPlan::udp()), tcp.clone(), without_repair(tcp)]
+}
+
+/// Disables tail repair, and with it view synchrony.
+fn without_repair(plan: StackPlan) -> StackPlan {
+    plan.with("NAKACK2", "discard_delivered_msgs", "true")
+}
+
 /// Adds total order (SEQUENCER) to `plan`.
 fn ordered(plan: StackPlan, uniform: bool) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
@@ -99,7 +110,7 @@ fn send_all(c: &mut Cluster, name: &str, count: usize, message: &Outgoing) -> Ve
 
 #[test]
 fn oob_acknowledgement_covers_ordered_messages() {
-    for (i, plan) in presets().into_iter().enumerate() {
+    for (i, plan) in orderable_stacks().into_iter().enumerate() {
         let mut c = group(1, ordered(plan, false));
         c.block_link("A", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
@@ -113,7 +124,7 @@ fn oob_acknowledgement_covers_ordered_messages() {
 
 #[test]
 fn ordered_acknowledgement_covers_oob_messages() {
-    for (i, plan) in presets().into_iter().enumerate() {
+    for (i, plan) in orderable_stacks().into_iter().enumerate() {
         let mut c = group(2, ordered(plan, false));
         c.block_link("B", "C");
         let earlier = send_all(&mut c, "B", 5, &multicast(true, 100));
@@ -145,7 +156,7 @@ fn acknowledgement_covers_fragments_awaiting_credit() {
 
 #[test]
 fn flush_covers_unconsumed_ordered_messages() {
-    for (i, plan) in presets().into_iter().enumerate() {
+    for (i, plan) in orderable_stacks().into_iter().enumerate() {
         for (uniform, caller) in [(false, "B"), (false, "A"), (true, "B")] {
             let mut c = group(4, ordered(plan.clone(), uniform));
             c.consumption("C", Consumption::Rate(100_000));
@@ -172,7 +183,7 @@ fn flush_covers_remaining_fragments() {
 #[test]
 fn acknowledgements_cover_mixed_traffic_under_loss() {
     for seed in 0..15 {
-        let plan = presets().into_iter().nth(seed as usize % 2).expect("a UDP preset");
+        let plan = orderable_stacks().into_iter().nth(seed as usize % 2).expect("a UDP preset");
         let mut c = group(seed, ordered(plan, seed % 3 == 0));
         c.set_links(Link { loss: 0.15, ..Link::lan() });
         c.consumption("C", Consumption::Rate(300_000));
@@ -200,18 +211,18 @@ fn acknowledgements_cover_mixed_traffic_under_loss() {
 
 #[test]
 fn last_multicast_arrives_within_two_seconds_after_outage() {
-    for (i, plan) in [StackPlan::udp(), StackPlan::udp_new()].into_iter().enumerate() {
-        for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
-            let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
+    let plans = [StackPlan::udp(), StackPlan::udp_new(), ordered(StackPlan::udp(), false)];
+    for (i, plan) in plans.into_iter().enumerate() {
+        for outage in [2, 5, 7, 20] {
             // The outages are shorter than the failure detection timeout.
-            let mut c = group(6, plan.with("FD_ALL3", "timeout", "40s"));
+            let mut c = group(6, plan.clone().with("FD_ALL3", "timeout", "40s"));
             c.block_link("A", "C");
             c.block_link("B", "C");
             let last = c.send("B", &multicast(false, 100)).expect("member should be running");
             c.run_for(outage * SECOND);
             c.heal();
             let delivered = c.run_until(2 * SECOND, |c| consumed_at(c, "C", last).is_some());
-            assert!(delivered, "preset {i}, outage of {outage} s, total order: {total_order}");
+            assert!(delivered, "stack {i}, outage of {outage} s");
         }
     }
 }
@@ -285,7 +296,7 @@ fn flush_fails_at_member_missing_tail_of_crashed_sender() {
 
 #[test]
 fn close_waits_for_ordered_messages_to_arrive() {
-    for (i, plan) in presets().into_iter().enumerate() {
+    for (i, plan) in orderable_stacks().into_iter().enumerate() {
         let mut c = group(22, ordered(plan, false));
         let b = c.incarnation("B").expect("member should be running");
         c.block_link("A", "C");
@@ -356,7 +367,7 @@ fn failure_of_overtaking_message_reaches_covering_send() {
 
 #[test]
 fn member_missing_message_of_crashed_sequencer_is_failed() {
-    let mut c = group(20, ordered(StackPlan::udp_new(), false));
+    let mut c = group(20, ordered(without_repair(StackPlan::udp()), false));
     c.block_link("A", "C");
     let operation =
         c.send("B", &synchronous(multicast(false, 100))).expect("member should be running");
@@ -399,8 +410,12 @@ fn slow_member_is_awaited_across_sequencer_change() {
 #[test]
 fn flush_collects_receipts_of_jgroups_members() {
     for seed in 0..12 {
-        let plan = presets()[seed as usize % 4].clone();
-        let mut c = group(seed, if seed % 3 == 0 { ordered(plan, false) } else { plan });
+        let plans = if seed % 3 == 0 {
+            orderable_stacks().map(|plan| ordered(plan, false))
+        } else {
+            presets()
+        };
+        let mut c = group(seed, plans[seed as usize % 4].clone());
         for java in ["J", "K"] {
             c.start_java(java);
             let joined = |c: &Cluster| c.views().all(|view| view.cloned() == c.view("A"));
@@ -429,7 +444,7 @@ fn flush_collects_receipts_of_jgroups_members() {
 #[test]
 fn flush_under_a_jgroups_sequencer_needs_stability() {
     for (plan, limit, failed) in
-        [(StackPlan::udp(), 300 * SECOND, 0), (StackPlan::udp_new(), SECOND, 1)]
+        [(StackPlan::udp(), 300 * SECOND, 0), (StackPlan::udp().without("STABLE"), SECOND, 1)]
     {
         let mut c = Cluster::new(Settings::new(1, ordered(plan, false)));
         for name in ["J", "K"] {

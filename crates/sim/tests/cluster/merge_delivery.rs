@@ -45,15 +45,20 @@ fn ordered(plan: StackPlan) -> StackPlan {
     plan.insert_below("FRAG2", SequencerConfig::default())
 }
 
+/// Adds total order to `plan`, and disables tail repair and with it view synchrony.
+fn ordered_without_repair(plan: StackPlan) -> StackPlan {
+    ordered(plan).with("NAKACK2", "discard_delivered_msgs", "true")
+}
+
 fn stacks() -> [(&'static str, StackPlan); 5] {
     let (udp, udp_new) =
         (with_small_limits(StackPlan::udp()), with_small_limits(StackPlan::udp_new()));
     [
         ("udp", udp.clone()),
         ("udp vsync", with_view_synchrony(udp.clone())),
-        ("udp order", ordered(udp)),
-        ("udp-new", udp_new.clone()),
-        ("udp-new order", ordered(udp_new)),
+        ("udp order", ordered(udp.clone())),
+        ("udp order without repair", ordered_without_repair(udp)),
+        ("udp-new", udp_new),
     ]
 }
 
@@ -298,7 +303,7 @@ fn joiner_delivers_message_begun_before_join() {
 }
 
 /// Crashes `dead` after B has multicast five messages, which C misses if `missed` is set.
-fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
+fn crash_without_repair(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
     let mut c = group(1, plan, &ALL);
     if missed {
         c.block_link(dead, "C");
@@ -315,11 +320,12 @@ fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
 }
 
 #[test]
-fn nakack4_reports_incomplete_flush_whether_or_not_tails_differ() {
-    let plan = with_small_limits(StackPlan::udp_new());
-    for (plan, dead, other) in [(plan.clone(), "B", "A"), (ordered(plan), "A", "B")] {
+fn unrepaired_tail_is_reported_whether_or_not_tails_differ() {
+    let nakack4 = with_small_limits(StackPlan::udp_new());
+    let total_order = ordered_without_repair(with_small_limits(StackPlan::udp()));
+    for (plan, dead, other) in [(nakack4, "B", "A"), (total_order, "A", "B")] {
         for missed in [false, true] {
-            let c = crash_on_nakack4(plan.clone(), dead, missed);
+            let c = crash_without_repair(plan.clone(), dead, missed);
             assert_eq!(delivered(&c, other) != delivered(&c, "C"), missed);
             assert_eq!(
                 [other, "C"].map(|name| flush_incomplete(&c, name)),
@@ -373,7 +379,7 @@ fn failed_members(c: &mut Cluster, operation: Covering) -> Vec<String> {
 
 /// Returns a group in which only C lacks the multicasts of B that A has ordered.
 fn with_unreceived_tail() -> Cluster {
-    let plan = ordered(with_small_limits(StackPlan::udp_new()));
+    let plan = ordered_without_repair(with_small_limits(StackPlan::udp()));
     let mut c = group(1, plan, &["A", "B", "C", "D"]);
     c.block_link("A", "C");
     for _ in 0..5 {
@@ -511,8 +517,12 @@ fn late_delivery_from_skipped_view_is_reported() {
 }
 
 #[test]
-fn nakack4_reinstated_sequencer_ignores_stale_forward() {
-    let mut c = group(1, ordered(with_small_limits(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+fn reinstated_sequencer_ignores_stale_forward_without_repair() {
+    let mut c = group(
+        1,
+        ordered_without_repair(with_small_limits(StackPlan::udp())),
+        &["A", "B", "C", "D"],
+    );
     c.partition(&[&["A", "B"], &["C", "D"]]);
     await_view(&mut c, &["A", "B"]);
     await_view(&mut c, &["C", "D"]);
@@ -613,15 +623,18 @@ fn large_message_at_merge_is_delivered_or_unacknowledged() {
 }
 
 #[test]
-fn nakack4_event_covers_discarded_ordered_tail() {
+fn event_covers_discarded_ordered_tail_without_repair() {
     for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
-        let mut c =
-            group(1, ordered(with_small_limits(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+        let mut c = group(
+            1,
+            ordered_without_repair(with_small_limits(StackPlan::udp())),
+            &["A", "B", "C", "D"],
+        );
         if lags {
             // Drop the multicasts of the sequencer A to C. C then receives the next view by
             // unicast, before the messages that A ordered ahead of that view.
-            drop_messages(&mut c, "A", "C", "NAKACK4", "MSG");
-            drop_messages(&mut c, "A", "C", "NAKACK4", "XMIT_RSP");
+            drop_messages(&mut c, "A", "C", "NAKACK2", "MSG");
+            drop_messages(&mut c, "A", "C", "NAKACK2", "XMIT_RSP");
         }
         let sent = [(); 2].map(|()| send(&mut c, sender, None, 20));
         c.run_for(10 * MILLISECOND);
@@ -646,8 +659,7 @@ fn nakack4_event_covers_discarded_ordered_tail() {
 #[test]
 fn message_ordered_before_a_join_is_no_lost_sequencer_tail() {
     for operation in COVERING {
-        let sequencer = SequencerConfig::default();
-        let plan = StackPlan::udp_new().insert_below("FRAG2", sequencer);
+        let plan = ordered_without_repair(StackPlan::udp());
         let mut c = Cluster::new(Settings::new(1, plan));
         c.form(&["A", "B", "D"]);
         c.run_for(SECOND);

@@ -424,7 +424,7 @@ fn rpc_ordered_before_provider_joined_is_not_in_state() {
 
 #[test]
 fn large_state_reaches_a_sequencer_that_holds_forwards() {
-    for plan in [StackPlan::udp(), plan(), StackPlan::udp_new()] {
+    for plan in [StackPlan::udp(), plan()] {
         let plan = plan.insert_below("FRAG2", SequencerConfig::default());
         let mut c = state_common::cluster(1, &["A", "C", "B"], Link::lan(), plan);
         c.pad_states(10_000_000);
@@ -539,21 +539,18 @@ fn synchronous_repetition_advances_during_restarts() {
 /// A NAKACK4 sender repeats the missed fragments at each view with a joiner.
 #[test]
 fn repetition_in_a_bounded_window_advances_during_joins() {
-    let unordered =
+    let plan =
         StackPlan::udp_new().with("NAKACK4", "capacity", "16").with("FRAG2", "frag_size", "10000");
-    let ordered = unordered.clone().insert_below("FRAG2", SequencerConfig::default());
-    for plan in [unordered, ordered] {
-        let link = Link { bandwidth: Some(1_000_000), ..Link::lan() };
-        let mut c = state_common::cluster(1, &["A", "B"], link, plan);
-        let large = c.send("B", &Outgoing::new(None, 3_000_000)).expect("B is running");
-        for round in 0.. {
-            c.run_for(SECOND);
-            if c.contents("A").expect("A is running").contains(&large) {
-                break;
-            }
-            assert!(round < 25, "the large message does not complete");
-            c.start(&format!("J{round}"));
+    let link = Link { bandwidth: Some(1_000_000), ..Link::lan() };
+    let mut c = state_common::cluster(1, &["A", "B"], link, plan);
+    let large = c.send("B", &Outgoing::new(None, 3_000_000)).expect("B is running");
+    for round in 0.. {
+        c.run_for(SECOND);
+        if c.contents("A").expect("A is running").contains(&large) {
+            break;
         }
+        assert!(round < 25, "the large message does not complete");
+        c.start(&format!("J{round}"));
     }
 }
 

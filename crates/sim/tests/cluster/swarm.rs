@@ -2,8 +2,8 @@
 
 use rgroups_core::plan::Tier;
 use rgroups_sim::swarm::{
-    Action, Configuration, Profile, RunSpec, Stack, Transport, check_packet_size_independence,
-    replay, run, run_seed,
+    Action, Configuration, Generator, Profile, RunSpec, RunSpecSource, Stack, Transport,
+    check_packet_size_independence, replay, run, run_seed,
 };
 
 /// Asserts that `seeds` violate no invariant with this fault profile and no optional features.
@@ -194,4 +194,21 @@ fn runs_and_failures_are_counted_per_tier() {
     let summary = run(1..4, &[native, compatible, failing], 1, &|_| true);
     assert_eq!(Tier::ALL.map(|tier| summary.seeds_in(tier)), [1, 2]);
     assert_eq!(Tier::ALL.map(|tier| summary.failures_in(tier)), [0, 1]);
+}
+
+#[test]
+fn four_fifths_of_the_drawn_stacks_are_native() {
+    let generator = Generator::default();
+    let tier = |seed| Configuration::draw(seed, &generator.run_spec(seed)).plan().tier();
+    let native = (1..=1_500).filter(|seed| tier(*seed) == Tier::Native).count();
+    println!("{native} of 1,500 seeds are native");
+    assert!((1_200..1_350).contains(&native), "expected 80 % to 90 %");
+}
+
+#[test]
+fn total_order_on_nakack4_is_an_invalid_plan() {
+    let run_spec =
+        RunSpec { stack: Stack::WindowBased, order: true, ..RunSpec::new(Profile::Lan, 3) };
+    let error = Configuration::draw(1, &run_spec).validate().unwrap_err();
+    assert!(error.contains("SEQUENCER with NAKACK4"), "{error}");
 }

@@ -11,12 +11,10 @@
 
 use crate::protocols::flow::{FragmentRefusal, fragment_of, message_range};
 use crate::stack::query::{Outstanding, SendCapacity};
-use crate::types::capabilities::is_rgroups;
-use crate::types::message::origin;
-use crate::wire::{Hints, ProtId};
+use crate::wire::Hints;
 use crate::{
     AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
-    TimerKey, Trace, Uuid, VecMap, ViewChange, Withdrawal,
+    TimerKey, Trace, Uuid, VecMap, Withdrawal,
 };
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -113,42 +111,6 @@ impl Backlog {
     /// Returns whether the backlog has reached its byte or message limit.
     fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES || self.messages >= MAX_MESSAGES
-    }
-
-    /// Refuses the totally ordered multicasts that must not be sent in `view`: all of them if this
-    /// member is no longer the sequencer, and otherwise those of departed and reunited authors.
-    /// SEQUENCER drops the same from its own queue, and the authors forward them again.
-    pub(super) fn refuse_stale_ordered(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
-        let local = cx.local();
-        let was_full = self.is_full();
-        let Some(queue) = self.queues.get_mut(&None) else { return };
-        let is_ordered = |w: &QueuedMessage| w.msg.headers.get(ProtId::SEQUENCER).is_some();
-        let author_of = |w: &QueuedMessage| origin(local, &w.msg).map(|(author, _)| author);
-        // Fragmentation or compression below SEQUENCER hides the author. Sending only the later
-        // messages of an author would make receivers discard the earlier ones as duplicates.
-        let knows_authors = queue.list.iter().all(|w| !is_ordered(w) || author_of(w).is_some());
-        // A JGroups member may not forward again after a merge.
-        let has_ended = |m: Uuid| !view.contains(m) || view.reunites(m) && is_rgroups(m);
-
-        // With fragmentation below SEQUENCER, only the first fragment has its header.
-        let mut last_stale = None;
-        let is_stale = |w: &QueuedMessage| {
-            let key = w.msg.carried_fragment(local).map(|(author, f)| (author, f.id));
-            let is_abandoned = knows_authors && author_of(w).is_some_and(has_ended);
-            if is_ordered(w) && (view.coordinator() != local || is_abandoned) {
-                last_stale = key;
-                return true;
-            }
-            key.is_some() && key == last_stale
-        };
-        let (stale, kept) = core::mem::take(&mut queue.list).into_iter().partition(is_stale);
-        queue.list = kept;
-        for mut w in stale {
-            self.forget(&w);
-            cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
-        }
-        self.end_if_empty(None, cx);
-        self.signal_if_writable(was_full, cx);
     }
 
     /// Passes `msg` if it `fits` into the window and nothing is queued for `dest`. Otherwise queues

@@ -87,14 +87,11 @@ impl PartlySentMessages {
     }
 
     /// Forgets the totally ordered messages that this member, as sequencer, will not finish in
-    /// `view`. Their authors forward them again from the first fragment. A message is finished in
-    /// any case if its remaining fragments are `queued` for the window.
-    pub(super) fn enter(&mut self, view: &ViewChange, local: Uuid, queued: &[&Message]) {
-        self.messages.retain(|key, sent| {
-            let mut fragments = queued.iter().filter_map(|m| m.carried_fragment(local));
-            let survives = view.keeps(key.0) || fragments.any(|(author, f)| (author, f.id) == *key);
-            !sent.ordered || view.coordinator() == local && survives
-        });
+    /// `view`. Their authors forward them again from the first fragment.
+    pub(super) fn enter(&mut self, view: &ViewChange, local: Uuid) {
+        let is_sequencer = view.coordinator() == local;
+        self.messages
+            .retain(|(author, _), sent| !sent.ordered || is_sequencer && view.keeps(*author));
     }
 
     /// Records that new receivers lack everything sent so far. Returns the first fragment of each

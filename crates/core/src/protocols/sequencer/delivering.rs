@@ -8,7 +8,7 @@ use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
 use super::{Sequencer, is_non_final_fragment};
 use crate::types::capabilities;
-use crate::types::message::{multicast_seqno, origin};
+use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Extension, Header, ProtId};
@@ -228,6 +228,13 @@ impl DeliveryState {
         self.together_since.clear();
         self.past_sequencers.clear();
     }
+}
+
+/// Returns the author of a message that `src` has ordered, and the author's seqno.
+fn origin(src: Uuid, m: &Message) -> Option<(Uuid, i64)> {
+    let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
+    let sender = if h.kind == SequencerKind::Bcast { src } else { m.unwrapped()?.0 };
+    Some((sender, h.seqno))
 }
 
 /// Marks an undelivered message as consumed, which returns its credit to `from`.

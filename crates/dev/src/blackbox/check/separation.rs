@@ -15,14 +15,10 @@ pub(super) fn separates(view: &LoggedView, local: MemberId, other: MemberId) -> 
 
 /// Returns whether the change from `old` to `new` may lose messages of the sequencer of `old`.
 ///
-/// That is possible if the survivors could not agree on the sequencer's last multicasts, or if the
-/// stack uses NAKACK4, where only the sender keeps copies for retransmission.
+/// That is possible if the survivors could not agree on the sequencer's last multicasts.
 pub(super) fn loses_sequencer_tail(local: MemberId, old: &LoggedView, new: &LoggedView) -> bool {
     let Some(&sequencer) = old.view.members.first() else { return false };
-    // With NAKACK4, `FlushIncomplete` also lists a sequencer that a merge replaces, although that
-    // sequencer stays in the view.
-    let is_named = |n: &Notice| matches!(n, Notice::FlushIncomplete(of) if of.contains(&sequencer));
-    separates(new, local, sequencer) && !new.notices.is_empty() || new.notices.iter().any(is_named)
+    separates(new, local, sequencer) && !new.notices.is_empty()
 }
 
 /// Returns the time of the first view change after the view `since` for which `ends` returns true:

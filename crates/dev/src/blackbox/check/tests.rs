@@ -345,11 +345,12 @@ fn ordered_multicasts_have_one_order_even_across_views() {
     for (ordering, across_views) in
         [(Ordering::Fifo, false), (Ordering::Total, false), (Ordering::Total, true)]
     {
-        let mut s = HistoryBuilder::new(Stack::TcpNew, ordering);
+        let mut s = HistoryBuilder::new(Stack::Tcp, ordering);
         let (x, y) = (s.send(A), s.send(B));
         s.deliver(&[A], x);
         s.deliver(&[B], y);
         if across_views {
+            s.log(B, Record::Notice(Notice::NotSynchronous));
             s.view(&[A, B], 2, &[A, B]);
         }
         s.deliver(&[A], y);
@@ -376,7 +377,7 @@ fn view_synchrony_holds_unless_an_event_exempts_it() {
 #[test]
 fn reported_sequencer_tail_loss_exempts_later_view_change() {
     for event in [false, true] {
-        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
         let m = s.send(C);
         s.deliver(&[A], m);
         if event {
@@ -391,7 +392,7 @@ fn reported_sequencer_tail_loss_exempts_later_view_change() {
 #[test]
 fn a_discarded_ordered_tail_must_be_reported_before_the_view() {
     for late in [false, true] {
-        let mut s = HistoryBuilder::new(Stack::UdpNew, Ordering::Total);
+        let mut s = HistoryBuilder::new(Stack::Udp, Ordering::Total);
         let event = || Record::Notice(Notice::FlushIncomplete(vec![C]));
         let m = s.send(C);
         s.deliver(&[A], m);
@@ -536,7 +537,7 @@ fn lost_sequencer_tail_requires_total_order_and_a_report() {
         (Ordering::Total, false, false),
         (Ordering::Fifo, true, false),
     ] {
-        let mut s = HistoryBuilder::new(Stack::TcpNew, ordering);
+        let mut s = HistoryBuilder::new(Stack::Tcp, ordering);
         if is_reported {
             s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
         }

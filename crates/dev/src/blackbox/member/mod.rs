@@ -186,10 +186,6 @@ fn config(setup: &Setup) -> Result<Config> {
     Ok(match setup.scenario.ordering {
         Ordering::Fifo => config,
         Ordering::ViewSynchrony => config.set("GMS", "view_synchrony", "true")?,
-        // `with_total_order` refuses NAKACK4, but a stack file can combine it with SEQUENCER.
-        Ordering::Total if config.protocols().contains(&"NAKACK4") => {
-            config.insert_above("GMS", "SEQUENCER")?
-        }
         Ordering::Total => config.with_total_order()?,
     })
 }

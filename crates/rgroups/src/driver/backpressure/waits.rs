@@ -50,7 +50,7 @@ fn starves_sequencer(node: &Node, blocked: u64) -> bool {
     let sequencer = stack.ask(|reply| Query::Sequencer(reply)).flatten();
     let accounts = stack.ask(|reply| Query::Credits(Pool::Multicast, reply)).unwrap_or_default();
     let Some(account) = accounts.iter().find(|account| Some(account.peer) == sequencer) else {
-        // NAKACK4 has no accounts.
+        // A stack without MFC has no accounts.
         return true;
     };
     let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(account.max / 2);

@@ -171,15 +171,11 @@ impl ReliableMulticast {
             }
         }
         self.non_members.left(departed.into_iter().map(|(m, s)| (*m, s.window.delivered())));
-        if let Some(acks) = &mut self.acks {
-            acks.backlog.refuse_stale_ordered(v, cx);
-        }
         self.receipts.install(v, cx);
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
-        let queued: Vec<_> = self.acks.iter().flat_map(|acks| acks.backlog.queued(None)).collect();
-        self.partly_sent.enter(v, cx.local(), &queued);
+        self.partly_sent.enter(v, cx.local());
         if v.members.iter().any(|m| v.peer(*m) != PeerChange::Continuing) {
             self.resend_partly_sent(v, cx);
         }
