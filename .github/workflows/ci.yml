@@ -56,7 +56,7 @@ jobs:
           - name: Windows
             os: windows-2025
             # The tests of the commands use `sh` and Unix signals.
-            select: --exclude rgroups-cli --exclude rgroups-dev
+            select: --exclude rgroups-cli --exclude rgroups-dev --exclude rgroups-system-tests
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     env:

@@ -1,7 +1,7 @@
 //! Drives a headless Chromium through chromedriver (W3C WebDriver).
 
-use crate::common::http::{await_response, send};
-use crate::common::{Proc, TIMEOUT};
+use rgroups_test_support::http::{await_response, send};
+use rgroups_test_support::{Proc, TIMEOUT};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,8 +1,7 @@
 //! `chat`: join, crash detection and leave latency between processes.
 
-use crate::common;
-
-use common::{Net, Proc, TIMEOUT};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, Proc, TIMEOUT};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -74,12 +73,12 @@ fn crashes_are_detected(net: &Net, late: &mut MissedDeadlines) {
 
 #[test]
 fn udp_crashes_are_detected_within_two_seconds() {
-    retry_until_in_time(Net::udp, crashes_are_detected);
+    retry_until_in_time(|| Net::udp(RGROUPS), crashes_are_detected);
 }
 
 #[test]
 fn tcp_crashes_are_detected_within_two_seconds() {
-    retry_until_in_time(Net::tcp, crashes_are_detected);
+    retry_until_in_time(|| Net::tcp(RGROUPS), crashes_are_detected);
 }
 
 fn is_message(from: &'static str, text: &'static str) -> impl Fn(&Value) -> bool {
@@ -119,17 +118,17 @@ fn leaves_are_quick(net: &Net, late: &mut MissedDeadlines) {
 
 #[test]
 fn udp_leave_on_eof_or_signal_is_clean_and_fast() {
-    retry_until_in_time(Net::udp, leaves_are_quick);
+    retry_until_in_time(|| Net::udp(RGROUPS), leaves_are_quick);
 }
 
 #[test]
 fn tcp_leave_on_eof_or_signal_is_clean_and_fast() {
-    retry_until_in_time(Net::tcp, leaves_are_quick);
+    retry_until_in_time(|| Net::tcp(RGROUPS), leaves_are_quick);
 }
 
 #[test]
 fn evicted_chat_ends_with_the_reason() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut members = cluster(&net, &mut MissedDeadlines::default(), &["A", "B"]);
     let evict = net.start("evict", "admin", &["B", "--reason", "spam"]).wait(TIMEOUT);
     assert_eq!(evict.code, Some(0), "{evict:?}");

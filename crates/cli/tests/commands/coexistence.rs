@@ -1,7 +1,8 @@
 //! Commands share a cluster with default options, and members with incompatible stacks are refused.
 
-use crate::common::{Net, Proc, TIMEOUT, eventually, names, run};
+use crate::RGROUPS;
 use crate::nodes::{error, node};
+use rgroups_test_support::{Net, Proc, TIMEOUT, eventually, names};
 use std::path::PathBuf;
 
 /// A variant of the UDP preset in a temporary file.
@@ -9,7 +10,7 @@ struct Stack(PathBuf);
 
 impl Stack {
     fn new(name: &str, edit: impl Fn(&str) -> String) -> Self {
-        let preset = run(&["config", "show", "-c", "udp"]).stdout;
+        let preset = RGROUPS.run(&["config", "show", "-c", "udp"]).stdout;
         let file = std::env::temp_dir().join(format!("rgroups-{}-{name}.xml", std::process::id()));
         let lines: Vec<String> = preset.iter().map(|line| edit(line)).collect();
         assert_ne!(lines, preset);
@@ -40,14 +41,14 @@ fn chat(net: &Net, name: &str, stack: &str) -> Proc {
 
 fn follow_views(net: &Net) -> Proc {
     let args = ["--json", "view", "demo", "--follow"].into_iter().chain(net.options());
-    let mut observer = Proc::start(&args.collect::<Vec<_>>());
+    let mut observer = RGROUPS.start(&args.collect::<Vec<_>>());
     observer.find(TIMEOUT, |v| v["type"] == "view");
     observer
 }
 
 #[test]
 fn counter_works_when_a_lock_holder_is_the_coordinator() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let hold = ["l", "--members=2", "--", "sh", "-c", "echo {}; exec cat"];
     let mut holder = net.start_subcommand(&["lock", "run"], "L", &hold);
     assert!(eventually(TIMEOUT, || holder.stderr().contains("RG0302")), "L founds the group");
@@ -61,7 +62,7 @@ fn counter_works_when_a_lock_holder_is_the_coordinator() {
 
 #[test]
 fn all_commands_share_one_cluster() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     // The coordinator stores no objects.
     let mut coordinator = net.start("recv", "recv", &["--summary"]);
     coordinator.view(TIMEOUT, &["recv"]);
@@ -96,7 +97,7 @@ fn all_commands_share_one_cluster() {
 }
 
 fn assert_refused(group: &str, joiner: &str, difference: &str) {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut member = chat(&net, "A", group);
     let refused = net.start("chat", "B", &["-c", joiner]).wait(TIMEOUT);
     assert_eq!(refused.code, Some(4), "{refused:?}");
@@ -119,7 +120,7 @@ fn joiner_with_an_additional_sequencer_is_refused() {
 
 #[test]
 fn view_does_not_take_over_a_totally_ordered_group() {
-    let (net, stack) = (Net::udp(), Stack::with_sequencer("ordered"));
+    let (net, stack) = (Net::udp(RGROUPS), Stack::with_sequencer("ordered"));
     let mut oldest = chat(&net, "A", stack.path());
     let mut views = follow_views(&net);
     let [mut sender, mut receiver] = ["B", "C"].map(|name| chat(&net, name, stack.path()));

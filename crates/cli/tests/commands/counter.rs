@@ -2,15 +2,16 @@
 //!
 //! Exit code 6 means that a compare-and-swap failed, and RG0902 that an operation timed out.
 
-use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
+use crate::RGROUPS;
 use crate::nodes::node;
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
 
 fn start(net: &Net, name: &str, extra_args: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "demo", "tickets"];
     args.extend(extra_args);
     args.extend(["-n", name]);
     args.extend(net.options());
-    Proc::start(&args)
+    RGROUPS.start(&args)
 }
 
 fn counter(net: &Net, extra_args: &[&str]) -> CommandOutput {
@@ -45,26 +46,26 @@ fn counter_persists_across_processes(net: &Net, options: &[&str]) {
 
 #[test]
 fn counter_persists_across_processes_over_udp() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     counter_persists_across_processes(&net, &[]);
 }
 
 #[test]
 fn counter_persists_across_processes_over_tcp() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     counter_persists_across_processes(&net, &[]);
 }
 
 #[test]
 fn jgroups_counter_persists_across_processes() {
-    counter_persists_across_processes(&Net::udp(), &["--jgroups"]);
+    counter_persists_across_processes(&Net::udp(RGROUPS), &["--jgroups"]);
 }
 
 #[test]
 fn jgroups_counter_names_a_coordinator_without_counter() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut other = net.start("chat", "A", &[]);
     other.view(TIMEOUT, &["A"]);
     let ended = counter(&net, &["add", "1", "--timeout=1s", "--jgroups"]);
@@ -81,7 +82,7 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
 #[test]
 fn invalid_counter_arguments_exit_with_2() {
     for words in [&["add", "five"][..], &["cas", "1"], &["get", "1"], &["double"]] {
-        let ended = start(&Net::udp(), "B", words).wait(TIMEOUT);
+        let ended = start(&Net::udp(RGROUPS), "B", words).wait(TIMEOUT);
         assert_eq!(ended.code, Some(2), "{words:?}: {ended:?}");
     }
 }

@@ -4,10 +4,10 @@
 //! (`frame`, `stream`), IP packets (`datagram`, `segment`, `tcp`, `fragment6`) and temporary
 //! capture files (`File`).
 
-use crate::{common, forge};
-
-use common::{CommandOutput, run};
+use crate::RGROUPS;
+use crate::forge;
 use forge::{File, datagram, fragment6, segment, tcp, udp};
+use rgroups_test_support::CommandOutput;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ fn captures() -> PathBuf {
 }
 
 fn decode(file: &str) -> CommandOutput {
-    run(&["--json", "decode", file])
+    RGROUPS.run(&["--json", "decode", file])
 }
 
 fn decode_file(file: &File) -> CommandOutput {
@@ -49,7 +49,7 @@ fn java_captures_are_fully_decoded_or_listed() {
 #[test]
 fn packet_is_printed_as_a_tree_with_its_addresses() {
     let file = captures().join("udp3-join-leave.pcap");
-    let ended = run(&["decode", file.to_str().expect("a string")]);
+    let ended = RGROUPS.run(&["decode", file.to_str().expect("a string")]);
     let text = ended.stdout.join("\n");
     assert!(text.contains("udp 127.0.0.1:17901 > 239.77.8.8:46588"), "{text}");
     assert!(text.contains("\n  packet version=5.5.6 multicast single\n    message: "), "{text}");
@@ -160,7 +160,7 @@ fn probe_requests_and_responses_are_shown() {
     assert_eq!(requests[0]["text"], "jmx=UDP keys");
     assert_eq!(requests[1]["text"], "member-addrs");
     assert_eq!(ended.object("probe_response")["text"], response);
-    let text = run(&["decode", file.path()]).stdout.join("\n");
+    let text = RGROUPS.run(&["decode", file.path()]).stdout.join("\n");
     assert!(text.contains("\\u{1b}[2J") && !text.contains('\x1b'), "{text}");
 }
 
@@ -220,10 +220,10 @@ fn corrupt_capture_reports_offset_and_reason() {
 
 #[test]
 fn argument_that_is_neither_file_nor_hex_is_rejected() {
-    let ended = run(&["decode", "./no-such.pcap"]);
+    let ended = RGROUPS.run(&["decode", "./no-such.pcap"]);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("file ./no-such.pcap not found"), "{}", ended.stderr);
-    let ended = run(&["decode", "2946zz"]);
+    let ended = RGROUPS.run(&["decode", "2946zz"]);
     assert_eq!(ended.code, Some(2));
     assert!(ended.stderr.contains("'z' at position 4 is not a hex digit"), "{}", ended.stderr);
     assert!(ended.stderr.contains("no file 2946zz exists"), "{}", ended.stderr);
@@ -232,7 +232,7 @@ fn argument_that_is_neither_file_nor_hex_is_rejected() {
 #[test]
 fn a_capture_may_come_from_standard_input() {
     let file = captures().join("udp2-merge.pcap");
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    let mut command = std::process::Command::new(RGROUPS.path);
     let stdin = std::fs::File::open(file).expect("test data");
     let out = command.args(["decode", "-"]).stdin(stdin).output().expect("runs");
     let text = String::from_utf8_lossy(&out.stdout);
@@ -265,14 +265,14 @@ fn protocols_by_decode(file: &str) -> Vec<(u64, String)> {
 
 #[test]
 fn wireshark_option_prints_a_dissector() {
-    let script = run(&["decode", "--wireshark"]).stdout.join("\n");
+    let script = RGROUPS.run(&["decode", "--wireshark"]).stdout.join("\n");
     assert!(script.contains("function jgroups.dissector"));
 }
 
 #[test]
 #[ignore = "needs tshark"]
 fn wireshark_dissector_agrees_with_decode() {
-    let script = run(&["decode", "--wireshark"]).stdout.join("\n");
+    let script = RGROUPS.run(&["decode", "--wireshark"]).stdout.join("\n");
     let script = File::of(script.as_bytes());
     let option = format!("lua_script:{}", script.path());
     let tshark = |file: &str| {

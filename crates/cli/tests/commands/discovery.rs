@@ -2,14 +2,15 @@
 //!
 //! RG0440 reports a packet of an incompatible version.
 
-use crate::common::{Net, Proc, TIMEOUT, run};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, TIMEOUT};
 
 #[test]
 fn another_transport_is_a_usage_error() {
     let before = ["--discovery=file://d", "view", "c", "--transport=udp"];
     let after = ["lock", "status", "c", "l", "--transport=udp", "--discovery=file://d"];
     for args in [&before[..], &after] {
-        let ended = run(args);
+        let ended = RGROUPS.run(args);
         assert_eq!(ended.code, Some(2), "{ended:?}");
         assert!(ended.stderr.contains("selects the tcp transport, not udp"), "{ended:?}");
     }
@@ -18,7 +19,7 @@ fn another_transport_is_a_usage_error() {
 #[test]
 fn empty_variable_counts_as_unset() {
     let ended =
-        Proc::start_with_env(&["config", "show"], &[("RGROUPS_DISCOVERY", "")]).wait(TIMEOUT);
+        RGROUPS.start_with_env(&["config", "show"], &[("RGROUPS_DISCOVERY", "")]).wait(TIMEOUT);
     assert!(ended.stdout.iter().any(|line| line.contains("<UDP")), "{ended:?}");
 }
 
@@ -30,7 +31,7 @@ fn credentials_are_not_printed() {
         "s3://bucket?endpoint=http://user:hunter2@host",
     ] {
         for command in [&["config", "show"][..], &["config", "check"], &["view", "c"]] {
-            let ended = run(&[command, &["--discovery", url]].concat());
+            let ended = RGROUPS.run(&[command, &["--discovery", url]].concat());
             assert!(
                 ended.code != Some(0) && !format!("{ended:?}").contains("hunter2"),
                 "{ended:?}"
@@ -41,11 +42,11 @@ fn credentials_are_not_printed() {
 
 #[test]
 fn version_probes_cause_no_warning() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut member = net.start("chat", "A", &[]);
     member.view(TIMEOUT, &["A"]);
     let args = ["view", "nobody", "--timeout=100ms"].into_iter().chain(net.options());
-    let view = run(&args.collect::<Vec<_>>());
+    let view = RGROUPS.run(&args.collect::<Vec<_>>());
     member.close_input();
     for ended in [view, member.wait(TIMEOUT)] {
         assert!(!ended.stderr.contains("wire_version"), "{ended:?}");
@@ -55,10 +56,10 @@ fn version_probes_cause_no_warning() {
 #[test]
 fn other_version_behind_a_provider_is_named() {
     let directory = format!("{}/versions-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    let (net, url) = (Net::tcp(), format!("--discovery=file://{directory}"));
+    let (net, url) = (Net::tcp(RGROUPS), format!("--discovery=file://{directory}"));
     let start = |args: &[&str]| {
         let settings = net.settings().filter(|setting| !setting.contains("TCPPING"));
-        Proc::start(&args.iter().copied().chain([&*url]).chain(settings).collect::<Vec<_>>())
+        RGROUPS.start(&args.iter().copied().chain([&*url]).chain(settings).collect::<Vec<_>>())
     };
     let mut member = start(&["--json", "chat", "c", "-n", "A", "-DTCP.wire_version=5.4"]);
     member.view(TIMEOUT, &["A"]);

@@ -4,9 +4,9 @@
 //! Each output line has a `topic` and a `kind` (`ok`, `note`, `seen`, `skip`, `warn` or `fail`),
 //! and exit code 6 means that a check failed.
 
-use crate::{common, forge};
-
-use common::{CommandOutput, Net, TIMEOUT, run};
+use crate::RGROUPS;
+use crate::forge;
+use rgroups_test_support::{CommandOutput, Net, TIMEOUT};
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process::Command;
@@ -24,8 +24,10 @@ fn port() -> u16 {
 /// Runs `doctor` on the loopback interface with this multicast port.
 fn on_loopback(port: u16, extra_args: &[&str]) -> CommandOutput {
     let port = format!("-DUDP.mcast_port={port}");
-    run(&[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], extra_args]
-        .concat())
+    RGROUPS.run(
+        &[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], extra_args]
+            .concat(),
+    )
 }
 
 fn lines(e: &CommandOutput) -> Vec<Value> {
@@ -93,13 +95,14 @@ fn absent_cluster_is_the_only_failure_on_a_working_network() {
 
 #[test]
 fn responding_members_are_listed_with_their_role() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut a = net.start("chat", "evil\x1b[2J", &[]);
     a.find(TIMEOUT, |v| v["type"] == "view");
     let settings: Vec<&str> = net.settings().collect();
-    let ended =
-        run(&[&["--json", "doctor", "--cluster", "demo", "--listen", "5s"], settings.as_slice()]
-            .concat());
+    let ended = RGROUPS.run(
+        &[&["--json", "doctor", "--cluster", "demo", "--listen", "5s"], settings.as_slice()]
+            .concat(),
+    );
     let seen = texts(&ended, "seen", "members");
     assert!(seen[0].contains("coordinator, rgroups, speaks 5.5.6"), "{seen:?}");
     assert!(seen[0].starts_with("evil\\u{1b}"), "{seen:?}");
@@ -214,7 +217,7 @@ fn probe_java_over_tcp(version: &str) -> CommandOutput {
     let own = format!("-DTCP.bind_port={}", port + 1);
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCP.bind_addr=127.0.0.1", &own];
     let extra_args = ["-DTCPPING.port_range=0", "--cluster", "chat", &hosts];
-    retry_until_version_mismatch(|| run(&[&args[..], &extra_args].concat()))
+    retry_until_version_mismatch(|| RGROUPS.run(&[&args[..], &extra_args].concat()))
 }
 
 /// `doctor` repeats a rejected handshake in each supported version, so this member responds.
@@ -254,7 +257,7 @@ fn non_jgroups_traffic_is_a_warning() {
 fn unknown_interface_fails_and_lists_the_available_ones() {
     for rule in ["match-interface:no-such-interface", "203.0.113.7"] {
         let rule = format!("-DUDP.bind_addr={rule}");
-        let ended = run(&["--json", "--insecure", "doctor", &rule]);
+        let ended = RGROUPS.run(&["--json", "--insecure", "doctor", &rule]);
         let found = texts(&ended, "fail", "bind");
         assert!(found[0].contains("127.0.0.1"), "{found:?}");
         assert_eq!(ended.code, Some(6));
@@ -267,7 +270,7 @@ fn text_output_and_report_file_list_each_check() {
     let path = file.to_str().expect("a string");
     let port = format!("-DUDP.mcast_port={}", port());
     let args = ["doctor", "-DUDP.bind_addr=127.0.0.1", &port, "--listen", "100ms"];
-    let ended = run(&[&args[..], &["--report", path]].concat());
+    let ended = RGROUPS.run(&[&args[..], &["--report", path]].concat());
     assert!(ended.stdout[0].starts_with(" ok    config       "), "{:?}", ended.stdout);
     assert!(ended.stdout.last().is_some_and(|l| l.contains("failures, ")), "{:?}", ended.stdout);
     let report = std::fs::read_to_string(&file).expect("written");
@@ -278,7 +281,7 @@ fn text_output_and_report_file_list_each_check() {
 
 #[test]
 fn tcp_members_are_distinguished_from_other_programs() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.find(TIMEOUT, |v| v["type"] == "view");
     let foreign = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
@@ -289,7 +292,8 @@ fn tcp_members_are_distinguished_from_other_programs() {
     let hosts = format!("--hosts=127.0.0.1:{member},{at}");
     let settings: Vec<&str> = net.settings().filter(|s| !s.contains("port_range")).collect();
     let args = ["--json", "doctor", "--transport", "tcp", "--cluster", "demo", &hosts];
-    let ended = run(&[&args[..], &["-DTCPPING.port_range=0"], settings.as_slice()].concat());
+    let ended =
+        RGROUPS.run(&[&args[..], &["-DTCPPING.port_range=0"], settings.as_slice()].concat());
     assert!(texts(&ended, "seen", "members")[0].starts_with("A (127.0.0.1:"), "{ended:?}");
     let closed = texts(&ended, "fail", "versions");
     assert!(closed[0].starts_with(&at.to_string()), "{closed:?}");
@@ -299,8 +303,10 @@ fn tcp_members_are_distinguished_from_other_programs() {
 /// Runs `doctor` for the cluster of `net`.
 fn on_net(net: &Net, extra_args: &[&str]) -> CommandOutput {
     let options: Vec<&str> = net.options().collect();
-    run(&[&["--json", "doctor", "--cluster=demo", "--listen=1s"], &options[..], extra_args]
-        .concat())
+    RGROUPS.run(
+        &[&["--json", "doctor", "--cluster=demo", "--listen=1s"], &options[..], extra_args]
+            .concat(),
+    )
 }
 
 /// Writes a temporary file, and returns its path.
@@ -324,10 +330,10 @@ fn stack_file(name: &str, port: u16, [low, middle, top]: [&str; 3]) -> String {
 fn against(theirs: [&str; 3], ours: [&str; 3], extra_args: &[&str]) -> CommandOutput {
     let port = port();
     let (theirs, ours) = (stack_file("theirs", port, theirs), stack_file("ours", port, ours));
-    let mut member = common::Proc::start(&["--json", "chat", "demo", "-n", "A", "-c", &theirs]);
+    let mut member = RGROUPS.start(&["--json", "chat", "demo", "-n", "A", "-c", &theirs]);
     member.view(TIMEOUT, &["A"]);
     let doctor = ["--json", "doctor", "--cluster=demo", "--listen=1s", "-c", &ours];
-    common::Proc::start(&[&doctor, extra_args].concat()).wait(TIMEOUT)
+    RGROUPS.start(&[&doctor, extra_args].concat()).wait(TIMEOUT)
 }
 
 #[test]
@@ -406,7 +412,7 @@ fn certificate_for_only_one_side_is_a_failure() {
         let pem = key.serialize_pem() + &params.signed_by(&key, &authority).unwrap().pem();
         let keystore = format!("-DTCP.tls.keystore_path={}", write("member.pem", &pem));
         let tls = ["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore, &truststore];
-        let ended = on_net(&Net::tcp(), &tls);
+        let ended = on_net(&Net::tcp(RGROUPS), &tls);
         assert!(texts(&ended, kind, "crypto").concat().contains(expected), "{ended:?}");
         assert!(
             texts(&ended, "note", "discovery").concat().contains("no process listens"),
@@ -417,7 +423,7 @@ fn certificate_for_only_one_side_is_a_failure() {
 
 #[test]
 fn unreachable_advertised_address_is_a_failure() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &["-DTCP.external_port=9"]);
     a.view(TIMEOUT, &["A"]);
     let ended = on_net(&net, &[]);
@@ -448,7 +454,7 @@ fn in_namespace(setup: &str, args: &[&str]) -> CommandOutput {
         "-c",
         &script,
         "sh",
-        env!("CARGO_BIN_EXE_rgroups"),
+        RGROUPS.path,
         "--json",
         "--insecure",
         "doctor",
@@ -538,10 +544,10 @@ fn interface_that_is_down_is_a_failure() {
 
 #[test]
 fn tcp_without_initial_hosts_is_a_warning() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let settings: Vec<&str> = net.settings().collect();
     let args = ["--json", "doctor", "--transport", "tcp", "-DTCPPING.initial_hosts="];
-    let ended = run(&[&args[..], settings.as_slice()].concat());
+    let ended = RGROUPS.run(&[&args[..], settings.as_slice()].concat());
     assert!(texts(&ended, "warn", "discovery")[0].contains("no discovery addresses"), "{ended:?}");
     assert!(texts(&ended, "ok", "ports")[0].contains("is free"), "{ended:?}");
     assert_eq!(ended.code, Some(0));

@@ -6,9 +6,8 @@
 
 #![allow(clippy::unwrap_used, reason = "helper functions of tests")]
 
-use crate::common;
-
-use common::{CommandOutput, Net, Proc, TIMEOUT, names};
+use crate::RGROUPS;
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
@@ -52,7 +51,7 @@ struct RedirectedReceiver(Child);
 
 impl RedirectedReceiver {
     fn recv(net: &Net, stdout: impl Into<Stdio>) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+        let mut command = Command::new(RGROUPS.path);
         command.args(["recv", "demo", "-n", "C"]).args(net.options());
         Self(command.stdout(stdout).stderr(Stdio::piped()).spawn().unwrap())
     }
@@ -112,7 +111,7 @@ fn assert_not_confirmed_by(sender: &CommandOutput, name: &str, statuses: &[&str]
 
 #[test]
 fn a_receiver_that_is_excluded_during_the_transfer_is_named() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = recv(&net, "C", 2, &[]);
     let mut a = net.start("send", "A", &["--members", "3"]);
@@ -129,7 +128,7 @@ fn a_receiver_that_is_excluded_during_the_transfer_is_named() {
 
 #[test]
 fn a_receiver_that_misses_messages_and_merges_back_is_named() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &FAST_TIMERS);
     let mut c = recv(&net, "C", 2, &FAST_TIMERS);
     let mut a = net.start("send", "A", &[&["--members", "3"], &FAST_TIMERS[..]].concat());
@@ -148,7 +147,7 @@ fn a_receiver_that_misses_messages_and_merges_back_is_named() {
 
 #[test]
 fn a_unicast_whose_target_has_left_is_not_a_success() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = recv(&net, "C", 2, &[]);
     let mut a = net.start("send", "A", &["--members", "3", "--to", "C"]);
@@ -162,7 +161,7 @@ fn a_unicast_whose_target_has_left_is_not_a_success() {
 
 #[test]
 fn receiver_may_leave_after_the_last_message() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let b = recv(&net, "B", 1, &["--count", "2"]);
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\ntwo");
@@ -173,7 +172,7 @@ fn receiver_may_leave_after_the_last_message() {
 
 #[test]
 fn messages_beyond_the_count_are_not_confirmed() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let b = recv(&net, "B", 1, &["--count", "2"]);
     let a = net.start("send", "A", &["--members", "2", "--count", "3"]).wait(TIMEOUT);
     assert_eq!(b.wait(TIMEOUT).object("summary")["messages"], 2);
@@ -182,7 +181,7 @@ fn messages_beyond_the_count_are_not_confirmed() {
 
 #[test]
 fn non_receiving_member_fails_only_unicasts() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut first = net.start("send", "A1", &["--members", "2"]);
     first.write("from A1");
@@ -212,7 +211,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
         (&["state", "put"], &[file.path()]),
     ];
     for (command, args) in commands {
-        let net = Net::udp();
+        let net = Net::udp(RGROUPS);
         let mut member = net.start_subcommand(command, "B", args);
         wait_for_size(&mut member, 1);
         // Only an administrative sender sees a node.
@@ -224,7 +223,7 @@ fn commands_that_discard_messages_do_not_confirm_them() {
 
 #[test]
 fn short_lived_senders_do_not_fail_each_other() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _b = recv(&net, "B", 1, &["--summary"]);
     let send_repeatedly = || {
         for _ in 0..10 {
@@ -241,7 +240,7 @@ fn short_lived_senders_do_not_fail_each_other() {
 
 #[test]
 fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
-    let (net, file) = (Net::udp(), TempFile::new("confirmed"));
+    let (net, file) = (Net::udp(RGROUPS), TempFile::new("confirmed"));
     let mut b = recv(&net, "B", 1, &["--out", file.path()]);
     let a = net.start("send", "A", &["--members", "2", "--count", "50", "--size", "100"]);
     assert_eq!(a.wait(TIMEOUT).code, Some(0));
@@ -251,7 +250,7 @@ fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
 
 #[test]
 fn empty_lines_are_messages() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let b = recv(&net, "B", 1, &["--count", "5", "--for", "20s"]);
     let mut a = net.start("send", "A", &["--members", "2"]);
     a.write("one\n\ntwo\n\nthree");
@@ -264,11 +263,11 @@ fn empty_lines_are_messages() {
 #[test]
 fn any_bytes_pass_unchanged() {
     const INPUT: &[u8] = b"\xff\x00\xfe\ndos\r\n\n\x1b[31m\n";
-    let (net, input, output) = (Net::udp(), TempFile::new("input"), TempFile::new("output"));
+    let (net, input, output) = (Net::udp(RGROUPS), TempFile::new("input"), TempFile::new("output"));
     File::create(&input.0).unwrap().write_all(INPUT).unwrap();
     let mut b = recv(&net, "B", 1, &[]);
     let _c = recv(&net, "C", 2, &["--raw", "--out", output.path()]);
-    let mut a = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    let mut a = Command::new(RGROUPS.path);
     a.args(["send", "demo", "--members", "3", "--timeout", "30s"]).args(net.options());
     let a = a.stdin(File::open(&input.0).unwrap()).output().unwrap();
     assert!(a.status.success(), "{a:?}");
@@ -278,7 +277,7 @@ fn any_bytes_pass_unchanged() {
 
 #[test]
 fn ambiguous_name_is_rejected_and_address_selects_one() {
-    let (net, file) = (Net::udp(), TempFile::new("state"));
+    let (net, file) = (Net::udp(RGROUPS), TempFile::new("state"));
     let _first = recv(&net, "worker", 1, &[]);
     let mut second = recv(&net, "worker", 2, &[]);
     let mut error = String::new();
@@ -304,7 +303,7 @@ fn ambiguous_name_is_rejected_and_address_selects_one() {
 #[test]
 #[cfg(unix)]
 fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = RedirectedReceiver::recv(&net, Stdio::piped());
     wait_for_size(&mut b, 2);
@@ -322,7 +321,7 @@ fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
 
 #[test]
 fn a_closed_pipe_ends_the_receiver_quietly_and_confirms_nothing() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = RedirectedReceiver::recv(&net, Stdio::piped());
     drop(c.0.stdout.take());
@@ -340,7 +339,7 @@ fn full_disk() -> File {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_write_error_fails_the_receiver_and_the_sender() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);
     let mut c = RedirectedReceiver::recv(&net, full_disk());
     wait_for_size(&mut b, 2);
@@ -354,7 +353,7 @@ fn a_write_error_fails_the_receiver_and_the_sender() {
 #[cfg(target_os = "linux")]
 #[test]
 fn other_commands_report_write_errors_too() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    let mut command = Command::new(RGROUPS.path);
     let ended = command.arg("version").stdout(full_disk()).output().unwrap();
     assert_eq!(ended.status.code(), Some(1));
 }

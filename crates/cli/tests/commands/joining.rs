@@ -2,16 +2,15 @@
 //!
 //! RG0302 is the notice that a member found no group and founded its own.
 
-use crate::common;
-
-use common::{Net, Proc, TIMEOUT};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, TIMEOUT, eventually};
 
 #[test]
 fn founded_event_describes_discovery() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut args = vec!["recv", "demo", "--for=1ms", "-n", "A"];
     args.extend(net.options());
-    let ended = Proc::start_with_env(&args, &[("RGROUPS_LOG", "info")]).wait(TIMEOUT);
+    let ended = RGROUPS.start_with_env(&args, &[("RGROUPS_LOG", "info")]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let note = ended.stderr.lines().find(|l| l.contains("RG0302")).expect(&ended.stderr);
     assert!(note.contains("asked at 127.0.0.1:") && note.contains("no response"), "{note}");
@@ -19,15 +18,15 @@ fn founded_event_describes_discovery() {
 
 #[test]
 fn hosts_may_be_names_and_select_tcp() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut first = net.start("chat", "A", &[]);
     first.view(TIMEOUT, &["A"]);
     let hosts = net.options().find(|o| o.starts_with("--hosts")).unwrap();
     let hosts = hosts.replace("127.0.0.1", "localhost");
     let args = ["--json", "chat", "demo", "-n", "B", &hosts].into_iter().chain(net.settings());
-    Proc::start(&args.collect::<Vec<_>>()).view(TIMEOUT, &["A", "B"]);
+    RGROUPS.start(&args.collect::<Vec<_>>()).view(TIMEOUT, &["A", "B"]);
 
-    let ignored = common::run(&["chat", "demo", "--transport=udp", &hosts]);
+    let ignored = RGROUPS.run(&["chat", "demo", "--transport=udp", &hosts]);
     assert_eq!(ignored.code, Some(2), "{ignored:?}");
     assert!(ignored.stderr.contains("--transport tcp"), "{ignored:?}");
 }
@@ -57,11 +56,8 @@ fn signal_interrupts_a_join() {
         let line = command.replace("demo", &format!("demo {options}"));
         let args: Vec<&str> =
             line.split(' ').map(|arg| if arg == "FILE" { &file } else { arg }).collect();
-        let member = Proc::start(&args);
-        assert!(
-            common::eventually(TIMEOUT, || member.stderr().contains("/dev/null/x")),
-            "{command}"
-        );
+        let member = RGROUPS.start(&args);
+        assert!(eventually(TIMEOUT, || member.stderr().contains("/dev/null/x")), "{command}");
         member.signal("INT");
         let ended = member.wait(TIMEOUT);
         assert_eq!(ended.code, Some(130), "{command}: {ended:?}");
@@ -71,6 +67,6 @@ fn signal_interrupts_a_join() {
 
 #[test]
 fn invalid_log_filter_is_a_usage_error() {
-    let ended = common::run(&["version", "--log=rgroups=loud"]);
+    let ended = RGROUPS.run(&["version", "--log=rgroups=loud"]);
     assert!(ended.code == Some(2) && ended.stderr.contains("--log"), "{ended:?}");
 }

@@ -2,11 +2,10 @@
 //!
 //! The members run in the test process.
 
-use crate::common;
-
+use crate::RGROUPS;
 use crate::nodes::node;
-use common::{Net, Proc, TIMEOUT, eventually};
 use rgroups::{Availability, Channel, Config, block_on};
+use rgroups_test_support::{Net, Proc, TIMEOUT, eventually};
 use serde_json::Value;
 
 fn voter(net: &Net, name: &str) -> Channel {
@@ -25,12 +24,12 @@ fn voter(net: &Net, name: &str) -> Channel {
 
 fn leader(net: &Net, election: &str, extra_args: &[&str]) -> Proc {
     let args = ["leader", "demo", election, "--timeout", "30s"];
-    Proc::start(&[&args, extra_args, &net.options().collect::<Vec<_>>()].concat())
+    RGROUPS.start(&[&args, extra_args, &net.options().collect::<Vec<_>>()].concat())
 }
 
 #[test]
 fn leader_is_printed_and_followed_across_a_change() {
-    for net in [Net::udp(), Net::tcp()] {
+    for net in [Net::udp(RGROUPS), Net::tcp(RGROUPS)] {
         let (a, b) = (voter(&net, "A"), voter(&net, "B"));
         let first = block_on(b.election("db").campaign()).unwrap();
         let once = leader(&net, "db", &[]).wait(TIMEOUT);
@@ -51,7 +50,7 @@ fn leader_is_printed_and_followed_across_a_change() {
 
 #[test]
 fn no_leader_without_a_quorum() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let (a, mut b) = (voter(&net, "A"), node(&net, "B", "2", &[]));
     let _leading = block_on(a.election("db").campaign()).unwrap();
     b.kill();

@@ -3,8 +3,9 @@
 //! `lock run` exits with 121 if it did not acquire the lock, 122 if it lost the lock, and 123 if it
 //! failed to join or too few members joined.
 
-use crate::common::{Net, Proc, TIMEOUT, names};
+use crate::RGROUPS;
 use crate::nodes::{error, node, three_nodes};
+use rgroups_test_support::{Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ fn lock(net: &Net, name: &str, words: &[&str], command: &[&str]) -> Proc {
         args.push("--");
         args.extend(command);
     }
-    Proc::start(&args)
+    RGROUPS.start(&args)
 }
 
 fn run_script_under_lock(net: &Net, name: &str, extra_args: &[&str], script: &str) -> Proc {
@@ -68,17 +69,17 @@ fn run_in_sequence(net: &Net) {
 
 #[test]
 fn udp_commands_run_in_sequence_with_increasing_tokens() {
-    run_in_sequence(&Net::udp());
+    run_in_sequence(&Net::udp(RGROUPS));
 }
 
 #[test]
 fn tcp_commands_run_in_sequence_with_increasing_tokens() {
-    run_in_sequence(&Net::tcp());
+    run_in_sequence(&Net::tcp(RGROUPS));
 }
 
 #[test]
 fn waiter_acquires_the_lock_of_a_killed_holder() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let first = token(&mut a);
@@ -92,7 +93,7 @@ fn waiter_acquires_the_lock_of_a_killed_holder() {
 
 #[test]
 fn failed_acquire_names_the_holder_and_runs_nothing() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
@@ -119,7 +120,7 @@ fn failed_acquire_names_the_holder_and_runs_nothing() {
 
 #[test]
 fn tokens_increase_across_groups() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let tokens = [(); 3].map(|()| {
         let _node = node(&net, "N", "1", &[]);
         let mut holder = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
@@ -133,7 +134,7 @@ fn tokens_increase_across_groups() {
 
 #[test]
 fn racing_commands_never_overlap() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let log = std::env::temp_dir().join(format!("rgroups-race-{}", std::process::id()));
     let script = format!(
@@ -153,7 +154,7 @@ fn racing_commands_never_overlap() {
 
 #[test]
 fn lock_of_a_briefly_paused_holder_is_not_granted_again() {
-    let (net, slow) = (Net::udp(), "-DFD_ALL3.timeout=120s");
+    let (net, slow) = (Net::udp(RGROUPS), "-DFD_ALL3.timeout=120s");
     let _node = node(&net, "N", "1", &[slow]);
     let mut holder = run_script_under_lock(&net, "A", &[slow], HOLD_LOCK_SCRIPT);
     token(&mut holder);
@@ -167,7 +168,7 @@ fn lock_of_a_briefly_paused_holder_is_not_granted_again() {
 
 #[test]
 fn holder_keeps_the_lock_when_other_members_crash() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let [mut first, _second, mut third] = three_nodes(&net);
     let mut bystander = net.start("chat", "K", &[]);
     bystander.find(TIMEOUT, |v| v["type"] == "view");
@@ -187,7 +188,7 @@ fn holder_keeps_the_lock_when_other_members_crash() {
 
 #[test]
 fn election_has_one_leader_and_its_own_namespace() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut leader = run_script_under_lock(&net, "A", &["--election"], HOLD_LOCK_SCRIPT);
     let term = token(&mut leader);
@@ -203,7 +204,7 @@ fn election_has_one_leader_and_its_own_namespace() {
 
 #[test]
 fn spawn_and_connect_failures_have_distinct_exit_codes() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let code = |words: &[&str], command: &[&str]| {
         let ended = lock(&net, "A", words, command).wait(TIMEOUT);
         (ended.code, ended.stderr)
@@ -224,16 +225,16 @@ fn spawn_and_connect_failures_have_distinct_exit_codes() {
 
 #[test]
 fn status_prints_the_holder_as_text() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut a = run_script_under_lock(&net, "A", &[], HOLD_LOCK_SCRIPT);
     let token = token(&mut a);
     let mut args = vec!["lock", "status", "demo", "l", "-n", "S"];
     args.extend(net.options());
-    let ended = Proc::start(&args).wait(TIMEOUT);
+    let ended = RGROUPS.start(&args).wait(TIMEOUT);
     let line = &ended.stdout[0];
     assert!(line.starts_with("l: held by A for "), "{line}");
     assert!(line.ends_with(&format!(" s (token {token}), 0 waiting")), "{line}");
     args[3] = "other";
-    assert_eq!(Proc::start(&args).wait(TIMEOUT).stdout, ["other: free"]);
+    assert_eq!(RGROUPS.start(&args).wait(TIMEOUT).stdout, ["other: free"]);
 }

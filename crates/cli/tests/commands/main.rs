@@ -1,8 +1,6 @@
 //! Tests that run the `rgroups` command.
 
 mod browser;
-#[path = "../common/mod.rs"]
-mod common;
 mod forge;
 mod nodes;
 
@@ -10,13 +8,10 @@ mod chat;
 mod coexistence;
 mod command_line;
 mod counter;
-mod counters;
 mod decode;
 mod discovery;
 mod doctor;
 mod end_to_end;
-mod flow_sockets;
-mod idle;
 mod joining;
 mod leader;
 mod lock;
@@ -29,7 +24,6 @@ mod secrets;
 mod security;
 mod stack_files;
 mod state;
-mod state_size;
 mod store;
 mod supervision;
 mod terminal;
@@ -38,3 +32,8 @@ mod typed;
 mod up;
 mod view;
 mod warnings;
+
+use rgroups_test_support::Program;
+
+/// The executable under test.
+const RGROUPS: Program = Program { path: env!("CARGO_BIN_EXE_rgroups") };

@@ -1,8 +1,9 @@
 //! `map`: a member's changes are visible to readers and watchers.
 
-use crate::common::{self, CommandOutput, Net, TIMEOUT};
+use crate::RGROUPS;
 use crate::nodes::node;
 use rgroups::{Channel, Config, block_on};
+use rgroups_test_support::{CommandOutput, Net, TIMEOUT};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -40,26 +41,26 @@ fn members_share_a_map(net: &Net, options: &[&str]) {
 
 #[test]
 fn members_share_a_map_over_udp() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     members_share_a_map(&net, &[]);
 }
 
 #[test]
 fn members_share_a_map_over_tcp() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     members_share_a_map(&net, &[]);
 }
 
 #[test]
 fn members_share_a_jgroups_map() {
-    members_share_a_map(&Net::udp(), &["--jgroups"]);
+    members_share_a_map(&Net::udp(RGROUPS), &["--jgroups"]);
 }
 
 #[test]
 fn entry_with_a_ttl_expires() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut watching = net.start("map", "W", &["m", "watch"]);
     watching.find(TIMEOUT, |v| v["type"] == "watching");
@@ -70,7 +71,7 @@ fn entry_with_a_ttl_expires() {
 
 #[test]
 fn prefix_restricts_list_and_watch() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let put = |key| assert_eq!(run(&net, &["put", key, "v"]).code, Some(0));
     ["eu/paris", "us/austin", "int:1"].into_iter().for_each(put);
@@ -91,7 +92,7 @@ fn values_are_shared_with_typed_maps() {
         visits: u32,
     }
 
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let settings = net.settings().filter_map(|s| s.strip_prefix("-DUDP.")?.split_once('='));
     let config =
         settings.fold(Config::udp(), |c, (name, value)| c.set("UDP", name, value).unwrap());
@@ -101,7 +102,7 @@ fn values_are_shared_with_typed_maps() {
     block_on(users.put(1, User { name: "Ann".into(), visits: 3 })).unwrap();
 
     let list: Vec<&str> = ["map", "demo", "m", "list"].into_iter().chain(net.options()).collect();
-    assert_eq!(common::run(&list).stdout, [r#"1 = {"name":"Ann","visits":3}"#]);
+    assert_eq!(RGROUPS.run(&list).stdout, [r#"1 = {"name":"Ann","visits":3}"#]);
     assert_eq!(run(&net, &["put", "int:2", r#"{"name": "Bo", "visits": 0}"#]).code, Some(0));
     assert_eq!(block_on(users.get(&2)).unwrap(), Some(User { name: "Bo".into(), visits: 0 }));
     block_on(ch.close()).unwrap();
@@ -109,7 +110,7 @@ fn values_are_shared_with_typed_maps() {
 
 #[test]
 fn invalid_map_arguments_are_rejected() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     for words in [
         &["get"][..],
         &["put", "k"],

@@ -1,6 +1,6 @@
 //! Helpers for tests that need `rgroups node` processes.
 
-use crate::common::{CommandOutput, Net, Proc, TIMEOUT};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
 use serde_json::Value;
 
 /// A short lease, because a new store waits for one before its first grant.

@@ -1,9 +1,10 @@
 //! `node --http`, `status`, `evict`, and the access control of the HTTP server.
 
-use crate::common::http::{await_response, get, get_json, send};
-use crate::common::{CommandOutput, Net, Proc, TIMEOUT, run};
+use crate::RGROUPS;
 use crate::nodes::{LEASE, await_voters};
 use crate::up::Up;
+use rgroups_test_support::http::{await_response, get, get_json, send};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -22,7 +23,7 @@ fn node(net: &Net, name: &str) -> (Proc, String) {
 }
 
 fn status(net: &Net, options: &[&str]) -> CommandOutput {
-    run(&[&["status", "demo"], options, &net.options().collect::<Vec<_>>()].concat())
+    RGROUPS.run(&[&["status", "demo"], options, &net.options().collect::<Vec<_>>()].concat())
 }
 
 fn column(snapshot: &Value, list: &str, field: &str) -> Value {
@@ -31,7 +32,7 @@ fn column(snapshot: &Value, list: &str, field: &str) -> Value {
 
 #[test]
 fn node_serves_health_metrics_and_snapshots() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let (_a, url) = node(&net, "A");
     assert!(url.starts_with("http://127.0.0.1:"), "{url}");
     assert_eq!(get(&format!("{url}healthz")), (200, "live\n".into()));
@@ -68,7 +69,7 @@ fn node_serves_health_metrics_and_snapshots() {
 
 #[test]
 fn monitor_port_serves_no_snapshot() {
-    let mut node = Net::tcp().start("node", "A", &["--voters=1", "--http-monitor=0"]);
+    let mut node = Net::tcp(RGROUPS).start("node", "A", &["--voters=1", "--http-monitor=0"]);
     let (_, line) = node.find(TIMEOUT, |v| v["type"] == "monitor");
     let url = line["url"].as_str().unwrap();
     for (path, text) in [("healthz", "live"), ("readyz", "ready"), ("metrics", "rgroups_live")] {
@@ -81,7 +82,7 @@ fn monitor_port_serves_no_snapshot() {
 
 #[test]
 fn evicted_node_logs_the_reason_and_exits() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let [(a, _), (_b, _), (_c, _)] = ["A", "B", "C"].map(|name| node(&net, name));
     let evict = net.start("evict", "admin", &["A", "--reason", "disk \x1b[2J full"]).wait(TIMEOUT);
     assert_eq!((evict.code, &evict.object("evicted")["acknowledged"]), (Some(0), &json!(true)));
@@ -100,7 +101,7 @@ fn evicted_node_logs_the_reason_and_exits() {
 
 #[test]
 fn frozen_member_is_evicted_by_name() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let evict = |name| net.start("evict", "admin", &[name]).wait(TIMEOUT);
     assert_eq!(evict("C").code, Some(4), "there is no cluster yet");
     let patient = ["-DFD_ALL3.timeout=60s"];
@@ -116,7 +117,7 @@ fn frozen_member_is_evicted_by_name() {
 
 #[test]
 fn actions_need_the_token_and_the_same_origin() {
-    let mut up = Up::start(&Net::udp(), "token", &["--nodes=1", "--http=0"]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "token", &["--nodes=1", "--http=0"]);
     let page = page_url(&mut up.proc);
     let (url, token) = page.split_once("#token=").unwrap();
     up.view("A", &["A"]);

@@ -1,9 +1,10 @@
 //! The cluster page of `up` in a real browser.
 
+use crate::RGROUPS;
 use crate::browser::Browser;
-use crate::common::{Net, TIMEOUT, eventually};
 use crate::operations::page_url;
 use crate::up::Up;
+use rgroups_test_support::{Net, TIMEOUT, eventually};
 use serde_json::json;
 
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -12,7 +13,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 #[ignore = "needs Chromium"]
 fn page_shows_faults_and_their_reasons() {
     let browser = Browser::start();
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut up = Up::start(&net, "page", &["--nodes=4", "--http=0"]);
     let url = page_url(&mut up.proc);
     browser.open(&url);

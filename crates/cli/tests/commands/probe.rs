@@ -1,8 +1,7 @@
 //! Members respond to diagnostics requests from `probe` and from JGroups' Probe.
 
-use crate::common;
-
-use common::{CommandOutput, Net, Proc, TIMEOUT, run};
+use crate::RGROUPS;
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -33,7 +32,7 @@ fn probe(port: u16, args: &[&str]) -> CommandOutput {
     let all = [&["--json", "probe", "--bind", "127.0.0.1", "--port", &port], args].concat();
     let end = Instant::now() + TIMEOUT;
     loop {
-        let ended = run(&all);
+        let ended = RGROUPS.run(&all);
         if ended.code == Some(0) || Instant::now() >= end {
             return ended;
         }
@@ -42,7 +41,7 @@ fn probe(port: u16, args: &[&str]) -> CommandOutput {
 
 #[test]
 fn member_reports_view_and_settings_over_multicast() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &[]);
     let probed =
         probe(port, &["jmx=GMS.view,is_coord", "jmx=UDP.mcast_port", "member-addrs", "ops"]);
@@ -59,7 +58,7 @@ fn member_reports_view_and_settings_over_multicast() {
 
 #[test]
 fn operations_and_digests_are_printed() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &[]);
     let keys = ["op=MFC.printCredits", "dump-digest", "print-protocols", "keys", "op=GMS.stop[]"];
     let entries = probe(port, &keys).object("member")["entries"].clone();
@@ -74,7 +73,7 @@ fn operations_and_digests_are_printed() {
 
 #[test]
 fn gc_runs_stability_and_previous_views_are_listed() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &[]);
     let entries = |keys: &[&str]| probe(port, keys).object("member")["entries"].clone();
     let before = entries(&["jmx=STABLE.stable_sent", "op=STABLE.gc"]);
@@ -86,7 +85,7 @@ fn gc_runs_stability_and_previous_views_are_listed() {
 
 #[test]
 fn tcp_probe_discovers_all_members_from_one() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &["enable_udp=false", "enable_tcp=true"]);
     let _b = member(&net, "B", port, &["enable_udp=false", "enable_tcp=true"]);
     let end = Instant::now() + TIMEOUT;
@@ -103,7 +102,7 @@ fn tcp_probe_discovers_all_members_from_one() {
 
 #[test]
 fn passcode_is_required_and_never_revealed() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &["passcode=open-sesame"]);
     let accepted = probe(port, &["--passcode", "open-sesame", "jmx", "props"]);
     assert_eq!(accepted.object("summary")["answers"], 1);
@@ -111,28 +110,28 @@ fn passcode_is_required_and_never_revealed() {
     assert!(!accepted.stdout.concat().contains("open-sesame"));
     let p = port.to_string();
     let refused = ["--json", "probe", "--bind", "127.0.0.1", "--port", &p, "--passcode", "wrong"];
-    assert_eq!(run(&refused).code, Some(4));
+    assert_eq!(RGROUPS.run(&refused).code, Some(4));
 }
 
 #[test]
 fn only_the_matching_cluster_responds() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "A", port, &[]);
     assert_eq!(probe(port, &["--cluster", "de*"]).object("member")["name"], "A");
     let p = port.to_string();
     let other = ["--json", "probe", "--bind", "127.0.0.1", "--port", &p, "--cluster", "other"];
-    assert_eq!(run(&other).code, Some(4));
+    assert_eq!(RGROUPS.run(&other).code, Some(4));
 }
 
 #[test]
 fn diagnostics_are_disabled_by_default() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let p = format!("-DUDP.diag.port={port}");
     let mut a = net.start("chat", "A", &[&p, "-DUDP.diag.enable_tcp=true"]);
     a.find(TIMEOUT, |v| v["type"] == "view");
     let p = port.to_string();
     for how in [&["--bind", "127.0.0.1"][..], &["--tcp", "--port-range", "0"]] {
-        let ended = run(&[&["probe", "--port", &p], how].concat());
+        let ended = RGROUPS.run(&[&["probe", "--port", &p], how].concat());
         assert_eq!(ended.code, Some(4));
         assert!(ended.stderr.contains("diag.enabled=true"), "{}", ended.stderr);
     }
@@ -140,11 +139,11 @@ fn diagnostics_are_disabled_by_default() {
 
 #[test]
 fn names_in_probe_responses_are_escaped() {
-    let (net, port) = (Net::udp(), port());
+    let (net, port) = (Net::udp(RGROUPS), port());
     let _a = member(&net, "evil\x1b[2J", port, &[]);
     probe(port, &[]);
     let p = port.to_string();
-    let shown = run(&["probe", "--bind", "127.0.0.1", "--port", &p, "--timeout", "5s"]);
+    let shown = RGROUPS.run(&["probe", "--bind", "127.0.0.1", "--port", &p, "--timeout", "5s"]);
     let text = shown.stdout.join("\n");
     assert!(text.contains("evil\\") && !text.contains('\x1b'), "{text}");
 }
@@ -190,7 +189,7 @@ fn probe_interoperates_with_jgroups() {
     let mut duke = Java(chat.expect("java starts"));
     let stdin = duke.0.stdin.as_mut().expect("piped");
     writeln!(stdin, "hello").expect("open");
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _a = member(&net, "ferris", port, &[]);
 
     // `rgroups probe` finds both members.

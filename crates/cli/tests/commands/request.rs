@@ -3,9 +3,8 @@
 //! RG0806 means that the member has no such method, and RG0807 that its handler failed. Exit code 5
 //! means partial success.
 
-use crate::common;
-
-use common::{CommandOutput, Net, Proc, TIMEOUT};
+use crate::RGROUPS;
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 
 /// Returns the result rows of a request with their member names.
@@ -54,23 +53,23 @@ fn serve_and_request(net: &Net) {
 
 #[test]
 fn request_reports_each_members_reply_over_udp() {
-    serve_and_request(&Net::udp());
+    serve_and_request(&Net::udp(RGROUPS));
 }
 
 #[test]
 fn request_reports_each_members_reply_over_tcp() {
-    serve_and_request(&Net::tcp());
+    serve_and_request(&Net::tcp(RGROUPS));
 }
 
 #[test]
 fn invalid_typed_argument_exits_with_2() {
-    let ended = request(&Net::udp(), &["m", "int:x"]);
+    let ended = request(&Net::udp(RGROUPS), &["m", "int:x"]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
 }
 
 #[test]
 fn administrative_commands_are_neither_targets_nor_in_views() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let greet = ["greet", "--", "echo", "hello"];
     let mut server = start_server(&net, "B", &["B"], &greet);
     let mut tap = net.start("recv", "T", &["--administrative"]);
@@ -84,5 +83,5 @@ fn administrative_commands_are_neither_targets_nor_in_views() {
 
     let _second = start_server(&net, "C", &["B", "C"], &greet);
     let (_, next) = server.find(TIMEOUT, |v| v["type"] == "view");
-    assert_eq!(common::names(&next), ["B", "C"]);
+    assert_eq!(names(&next), ["B", "C"]);
 }

@@ -1,7 +1,8 @@
 //! Misplaced secrets, planted links and expiring certificates.
 
-use crate::common::http::await_response;
-use crate::common::{Net, Proc, TIMEOUT, eventually, run};
+use crate::RGROUPS;
+use rgroups_test_support::http::await_response;
+use rgroups_test_support::{Net, TIMEOUT, eventually};
 use std::fs;
 use std::time::{Duration, SystemTime};
 
@@ -24,7 +25,7 @@ fn misplaced_key_is_not_shown() {
             (&["key", "add", value], &[]),
             (&["view", "shop", "--config", value], &[]),
         ] {
-            let ended = Proc::start_with_env(args, env).wait(TIMEOUT);
+            let ended = RGROUPS.start_with_env(args, env).wait(TIMEOUT);
             assert!(!format!("{ended:?}").contains(&key[10..30]), "{ended:?}");
         }
     }
@@ -44,18 +45,18 @@ fn configuration_errors_show_no_password() {
         ("TCPPING unknown='a S3CRET'", "RG0101"),
     ] {
         fs::write(&file, format!("<config><TCP/><{element}/></config>")).unwrap();
-        let text = format!("{:?}", run(&["view", "shop", "-c", &file]));
+        let text = format!("{:?}", RGROUPS.run(&["view", "shop", "-c", &file]));
         assert!(text.contains(expected) && !text.contains("S3CRET"), "{text}");
     }
     let pem = "-----BEGIN PRIVATE KEY-----\nS3CRET\n-----END PRIVATE KEY-----";
     for setting in [&format!("-DTCP.tls.keystore_path={pem}"), "-DTCP.tls.keystore_password:S3CRET"]
     {
         for command in ["show", "explain"] {
-            let text = format!("{:?}", run(&["config", command, "-c", "tcp", setting]));
+            let text = format!("{:?}", RGROUPS.run(&["config", command, "-c", "tcp", setting]));
             assert!(text.contains("keystore_pa") && !text.contains("S3CRET"), "{text}");
         }
     }
-    assert!(!run(&["view", "shop", "postgres://u:S3CRET@db/a"]).stderr.contains("S3CRET"));
+    assert!(!RGROUPS.run(&["view", "shop", "postgres://u:S3CRET@db/a"]).stderr.contains("S3CRET"));
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn missing_property_does_not_turn_a_restriction_off() {
     for attribute in ["diag.passcode", "tls.allowed_names"] {
         for property in ["undefined", "empty"] {
             let setting = format!("-DTCP.{attribute}=${{{property}}}");
-            let ended = run(&["view", "shop", "-c", "tcp", "-Dempty=", &setting]);
+            let ended = RGROUPS.run(&["view", "shop", "-c", "tcp", "-Dempty=", &setting]);
             assert!(ended.code == Some(3) && ended.stderr.contains("error[RG0107]"), "{ended:?}");
         }
     }
@@ -76,7 +77,7 @@ fn files_are_not_written_through_links() {
     let victim = directory("outside") + "/victim";
     let link = directory("key") + "/cluster.key";
     symlink(&victim, &link).unwrap();
-    assert_eq!(run(&["keygen", &link]).code, Some(3));
+    assert_eq!(RGROUPS.run(&["keygen", &link]).code, Some(3));
     fs::File::create_new(&victim).unwrap();
     for name in ["store.redb", "store.journal"] {
         for kind in ["symbolic link", "hard link"] {
@@ -85,7 +86,7 @@ fn files_are_not_written_through_links() {
                 "hard link" => fs::hard_link(&victim, format!("{data}/{name}")).unwrap(),
                 _ => symlink(&victim, format!("{data}/{name}")).unwrap(),
             }
-            let node = Net::udp().start("node", "A", &["--voters=1", "--data-dir", &data]);
+            let node = Net::udp(RGROUPS).start("node", "A", &["--voters=1", "--data-dir", &data]);
             let ended = node.wait(TIMEOUT);
             assert!(ended.code != Some(0) && ended.stderr.contains(kind), "{ended:?}");
             assert_eq!(fs::read(&victim).unwrap(), b"");
@@ -107,7 +108,8 @@ fn expiry_is_announced_until_the_certificate_is_renewed() {
     let expiry = issue(9_000);
     let keystore = format!("-DTCP.tls.keystore_path={file}");
     let tls = ["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore];
-    let mut node = Net::tcp().start("node", "A", &[&tls[..], &["--voters=1", "--http=0"]].concat());
+    let mut node =
+        Net::tcp(RGROUPS).start("node", "A", &[&tls[..], &["--voters=1", "--http=0"]].concat());
     let url = crate::operations::page_url(&mut node) + "metrics";
     let await_metric = |name: &str, value: i64| {
         await_response(&url, 200, &format!("certificate_{name}{{group=\"demo\"}} {value}\n"));

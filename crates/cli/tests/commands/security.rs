@@ -1,6 +1,7 @@
 //! `keygen`, `key` and `--key-file`, and how `doctor` and `probe` treat a cluster key.
 
-use crate::common::{Net, Proc, TIMEOUT, run};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, Proc, TIMEOUT};
 #[cfg(unix)]
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
@@ -8,12 +9,12 @@ use std::time::{Duration, Instant};
 fn keygen(name: &str) -> String {
     let file = format!("{}/{}-{name}.key", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let _ = std::fs::remove_file(&file);
-    assert_eq!(run(&["keygen", &file]).code, Some(0));
+    assert_eq!(RGROUPS.run(&["keygen", &file]).code, Some(0));
     file
 }
 
 fn key(args: &[&str]) -> Vec<String> {
-    let output = run(&[&["key"], args].concat());
+    let output = RGROUPS.run(&[&["key"], args].concat());
     assert_eq!(output.code, Some(0), "{output:?}");
     output.stdout.iter().map(|line| line[..8].to_owned()).collect()
 }
@@ -37,7 +38,7 @@ fn key_file_is_private_and_is_never_overwritten_or_shown() {
         (&["key", "remove", &file, id], "is the primary key"),
         (&["key", "use", &file, "00000000"], "has no key 00000000"),
     ] {
-        let output = run(args);
+        let output = RGROUPS.run(args);
         assert!(output.code == Some(3) && output.stderr.contains(expected), "{output:?}");
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
@@ -45,7 +46,7 @@ fn key_file_is_private_and_is_never_overwritten_or_shown() {
     #[cfg(unix)]
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     std::fs::write(&file, format!("{content}{}\n", &secret[..40])).unwrap();
-    let output = run(&["chat", "demo", "--key-file", &file]);
+    let output = RGROUPS.run(&["chat", "demo", "--key-file", &file]);
     assert!(
         output.code == Some(3)
             && output.stderr.contains("line 4")
@@ -56,7 +57,7 @@ fn key_file_is_private_and_is_never_overwritten_or_shown() {
 
 #[test]
 fn running_members_follow_their_key_files() {
-    for net in [Net::udp(), Net::tcp()] {
+    for net in [Net::udp(RGROUPS), Net::tcp(RGROUPS)] {
         let files =
             [keygen(&format!("{}-a", net.transport)), keygen(&format!("{}-b", net.transport))];
         std::fs::copy(&files[0], &files[1]).unwrap();
@@ -89,15 +90,16 @@ fn running_members_follow_their_key_files() {
 
 #[test]
 fn doctor_names_a_wrong_or_missing_key() {
-    for net in [Net::udp(), Net::tcp()] {
+    for net in [Net::udp(RGROUPS), Net::tcp(RGROUPS)] {
         let [right, wrong] =
             ["right", "wrong"].map(|name| keygen(&format!("{}-{name}", net.transport)));
         let mut a = net.start("chat", "A", &["--key-file", &right]);
         a.view(TIMEOUT, &["A"]);
         let doctor = |key: &[&str]| {
-            let output =
-                run(&[&["doctor", "--cluster", "demo"], key, &net.options().collect::<Vec<_>>()]
-                    .concat());
+            let output = RGROUPS.run(
+                &[&["doctor", "--cluster", "demo"], key, &net.options().collect::<Vec<_>>()]
+                    .concat(),
+            );
             (output.code, output.stdout.join("\n"))
         };
         for (key, code, expected) in [
@@ -115,7 +117,7 @@ fn doctor_names_a_wrong_or_missing_key() {
 
 #[test]
 fn probe_needs_the_cluster_key() {
-    let (net, file) = (Net::udp(), keygen("probe"));
+    let (net, file) = (Net::udp(RGROUPS), keygen("probe"));
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -133,8 +135,10 @@ fn probe_needs_the_cluster_key() {
     a.view(TIMEOUT, &["A"]);
     for transport in [&["--bind", "127.0.0.1"][..], &["--addr", "127.0.0.1", "--port-range", "0"]] {
         let probe = |key: &[&str]| {
-            run(&[&["probe", "props", "jmx", "--port", &port, "--timeout", "2s"], transport, key]
-                .concat())
+            RGROUPS.run(
+                &[&["probe", "props", "jmx", "--port", &port, "--timeout", "2s"], transport, key]
+                    .concat(),
+            )
         };
         let (keyed, plain) = (probe(&["--key-file", &file]), probe(&[]));
         assert!(keyed.code == Some(0) && keyed.stdout.concat().contains("[A|0]"), "{keyed:?}");
@@ -154,7 +158,7 @@ fn other_bind_address_needs_a_key_or_consent() {
     ] {
         // No host has this address, so a member that may use it fails to bind.
         let args = [&["recv", "demo", "-DUDP.bind_addr=203.0.113.9"], options].concat();
-        let ended = Proc::start_with_env(&args, &[("RGROUPS_INSECURE", insecure)]).wait(TIMEOUT);
+        let ended = RGROUPS.start_with_env(&args, &[("RGROUPS_INSECURE", insecure)]).wait(TIMEOUT);
         assert!(ended.stderr.contains(expected), "{options:?} {insecure}: {ended:?}");
     }
 }

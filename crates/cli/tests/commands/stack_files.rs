@@ -1,6 +1,6 @@
 //! `config diff` and `config explain`.
 
-use crate::common::run;
+use crate::RGROUPS;
 use std::path::Path;
 
 #[test]
@@ -16,7 +16,7 @@ fn diff_reports_what_a_join_rejects() {
     };
     let below = write("sequencer-below.xml", "<SEQUENCER/><FRAG2/>");
     let above = write("sequencer-above.xml", "<FRAG2/><SEQUENCER/>");
-    let diff = run(&["config", "diff", &below, &above]);
+    let diff = RGROUPS.run(&["config", "diff", &below, &above]);
     assert_eq!(diff.code, Some(6), "{diff:?}");
     assert!(diff.stdout[0].contains("the second runs SEQUENCER above fragmentation"), "{diff:?}");
 }
@@ -28,7 +28,7 @@ fn explain_accepts_package_names() {
         ("org.jgroups.protocols.pbcast.GMS.join_timeout", "GMS.join_timeout"),
         ("udp.mcast_port", "UDP.mcast_port"),
     ] {
-        let explain = run(&["config", "explain", what]);
+        let explain = RGROUPS.run(&["config", "explain", what]);
         assert!(explain.stdout.first().is_some_and(|l| l.starts_with(first)), "{explain:?}");
     }
 }

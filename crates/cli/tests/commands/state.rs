@@ -2,9 +2,8 @@
 //!
 //! RG0602 means that no member provided a state.
 
-use crate::common;
-
-use common::{Net, TIMEOUT};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, TIMEOUT};
 use std::path::PathBuf;
 
 const PROTOCOLS: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
@@ -55,28 +54,29 @@ fn transfer_file(net: &Net, protocol: &str) {
 #[test]
 fn udp_file_is_transferred_as_state() {
     for protocol in PROTOCOLS {
-        transfer_file(&Net::udp(), protocol);
+        transfer_file(&Net::udp(RGROUPS), protocol);
     }
 }
 
 #[test]
 fn tcp_file_is_transferred_as_state() {
     for protocol in PROTOCOLS {
-        transfer_file(&Net::tcp(), protocol);
+        transfer_file(&Net::tcp(RGROUPS), protocol);
     }
 }
 
 #[test]
 fn state_get_fails_without_another_member() {
     let file = File::new("none");
-    let get = Net::udp().start_subcommand(&["state", "get"], "A", &[file.path()]).wait(TIMEOUT);
+    let get =
+        Net::udp(RGROUPS).start_subcommand(&["state", "get"], "A", &[file.path()]).wait(TIMEOUT);
     assert_eq!(get.code, Some(4), "{}", get.stderr);
     assert!(!file.0.exists());
 }
 
 #[test]
 fn refusing_state_provider_is_named() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let file = File::new("refused");
     let mut a = net.start("recv", "A", &[]);
     a.view(TIMEOUT, &["A"]);

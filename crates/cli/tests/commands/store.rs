@@ -1,7 +1,8 @@
 //! `node` and `store`: voters, data directories, backups and recovery.
 
-use crate::common::{CommandOutput, Net, Proc, TIMEOUT, eventually, run};
+use crate::RGROUPS;
 use crate::nodes::{LEASE, await_voters, error, node, three_nodes};
+use rgroups_test_support::{CommandOutput, Net, TIMEOUT, eventually};
 use serde_json::Value;
 use std::fs;
 #[cfg(unix)]
@@ -69,10 +70,10 @@ fn invalid_node_options_are_rejected() {
     for options in
         [&[][..], &["--voters=0"], &["--voters=16"], &["--voters=3", "--founders=1", "--founder=A"]]
     {
-        let ended = run(&[&["node", "demo"], options].concat());
+        let ended = RGROUPS.run(&[&["node", "demo"], options].concat());
         assert_eq!(ended.code, Some(2), "{options:?}: {ended:?}");
     }
-    let ended = Net::udp().start("node", "N", &["--voters=1", "--founders=2"]).wait(TIMEOUT);
+    let ended = Net::udp(RGROUPS).start("node", "N", &["--voters=1", "--founders=2"]).wait(TIMEOUT);
     assert_fails(&ended, 4, "RG0922", "2 founders");
 }
 
@@ -86,7 +87,7 @@ fn commands_without_a_replica_say_how_to_start_one() {
         (&["store", "status"], &[], 4),
         (&["store", "recover"], &[], 4),
     ];
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let started =
         commands.map(|(words, args, code)| (net.start_subcommand(words, "A", args), code));
     for (command, code) in started {
@@ -97,7 +98,7 @@ fn commands_without_a_replica_say_how_to_start_one() {
 
 #[test]
 fn store_is_founded_only_by_the_named_founders() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let start = |name| node(&net, name, "2", &["--founder=A", "--founder=B"]);
     let _early = [start("A"), start("X")];
     let founding = store(&net, "status", &[]);
@@ -108,7 +109,7 @@ fn store_is_founded_only_by_the_named_founders() {
 
 #[test]
 fn timeout_limits_the_wait_for_the_store() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _only_founder = node(&net, "A", "2", &[]);
     let ended = store(&net, "voters", &["3", "--timeout=100ms"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
@@ -117,7 +118,7 @@ fn timeout_limits_the_wait_for_the_store() {
 
 #[test]
 fn nodes_hand_over_on_a_signal() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let [first, second, third] = three_nodes(&net);
     let mut standby = node(&net, "N4", "3", &[]);
     assert_eq!(increment(&net), 1);
@@ -138,11 +139,11 @@ fn nodes_hand_over_on_a_signal() {
 
 #[test]
 fn voters_are_shown_and_their_number_is_changed() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _first = node(&net, "N1", "1", &["--zone=west"]);
     let mut second = node(&net, "N2", "1", &[]);
     let args: Vec<&str> = ["store", "status", "demo"].into_iter().chain(net.options()).collect();
-    let shown = run(&args);
+    let shown = RGROUPS.run(&args);
     assert_eq!(shown.code, Some(0), "{shown:?}");
     assert_eq!(shown.stdout[2..], ["voter N1: leader, in memory, zone west"]);
 
@@ -154,7 +155,7 @@ fn voters_are_shown_and_their_number_is_changed() {
 
 #[test]
 fn write_beyond_the_quota_is_refused() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &["--quota=5000"]);
     let ended = net.start("map", "M", &["m", "put", "k", &"x".repeat(6_000)]).wait(TIMEOUT);
     assert_fails(&ended, 1, "RG0926", "quota");
@@ -164,7 +165,7 @@ fn write_beyond_the_quota_is_refused() {
 fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
     let dir = TempDir::new("backup");
     let file = dir.path("demo.backup");
-    let old = Net::udp();
+    let old = Net::udp(RGROUPS);
     let old_node = node(&old, "N", "1", &[]);
     put_colour(&old, "blue");
     let old_token = token(&old);
@@ -177,7 +178,7 @@ fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
     assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
     drop(old_node);
 
-    let new = Net::udp();
+    let new = Net::udp(RGROUPS);
     let mut nodes = three_nodes(&new);
     let restored = store(&new, "restore", &[&file]).object("restore");
     assert_ne!(restored["id"], backup["id"]);
@@ -197,7 +198,7 @@ fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
 
 #[test]
 fn recover_continues_from_the_surviving_copy() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let [mut first, mut second, mut third] = three_nodes(&net);
     put_colour(&net, "blue");
     assert_eq!(increment(&net), 1);
@@ -226,7 +227,7 @@ fn recover_continues_from_the_surviving_copy() {
 
 #[test]
 fn survivor_recovers_by_itself_on_request_and_warns() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let names = ["N1", "N2"];
     let [mut first, mut second] = names.map(|name| node(&net, name, "2", &["--recover-after=5s"]));
     await_voters(&mut second, &names);
@@ -242,7 +243,7 @@ fn survivor_recovers_by_itself_on_request_and_warns() {
 
 #[test]
 fn killing_all_durable_voters_keeps_the_data() {
-    let (net, dir) = (Net::udp(), TempDir::new("durable"));
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("durable"));
     let names = ["N1", "N2", "N3"];
     let start = || names.map(|name| node(&net, name, "3", &["--data-dir", &dir.path(name)]));
     let mut nodes = start();
@@ -264,12 +265,12 @@ fn killing_all_durable_voters_keeps_the_data() {
 
 #[test]
 fn locked_foreign_and_corrupt_directories_are_refused() {
-    let (net, dir) = (Net::udp(), TempDir::new("refused"));
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("refused"));
     let data = dir.path("data");
     let assert_refused = |cluster, reason| {
         let args = ["--json", "node", cluster, "--voters=1", LEASE, "--data-dir", &data];
         let args: Vec<&str> = args.into_iter().chain(net.options()).collect();
-        let ended = Proc::start(&args).wait(TIMEOUT);
+        let ended = RGROUPS.start(&args).wait(TIMEOUT);
         assert_fails(&ended, 4, "RG0922", reason);
         assert!(error(&ended).contains(&data), "{ended:?}");
     };

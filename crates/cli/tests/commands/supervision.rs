@@ -1,8 +1,9 @@
 //! `lock run` ends its command, with all descendants, before another member acquires the lock.
 #![cfg(target_os = "linux")]
 
-use crate::common::{Net, Proc, TIMEOUT};
+use crate::RGROUPS;
 use crate::nodes::{error, node};
+use rgroups_test_support::{Net, Proc, TIMEOUT};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -48,7 +49,7 @@ fn kill(id: &Value) {
 
 #[test]
 fn every_terminating_signal_ends_the_command_before_the_release() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     for signal in ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "ALRM", "PIPE", "XCPU"] {
         let (holder, ids) = start_stubborn(&net, &["--grace=300ms"]);
@@ -61,7 +62,7 @@ fn every_terminating_signal_ends_the_command_before_the_release() {
 
 #[test]
 fn signal_is_forwarded_and_the_exit_code_is_passed_on() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     for (sent, received) in [("TERM", "TERM"), ("HUP", "HUP"), ("ALRM", "TERM")] {
         let script = format!("trap 'exit 9' {received}; echo {{}}; read line");
@@ -74,10 +75,10 @@ fn signal_is_forwarded_and_the_exit_code_is_passed_on() {
 
 #[test]
 fn hangup_stays_ignored_under_nohup() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let mut nohup = Command::new("nohup");
-    nohup.args([env!("CARGO_BIN_EXE_rgroups"), "lock", "run", "demo", "l", "--grace=0s"]);
+    nohup.args([RGROUPS.path, "lock", "run", "demo", "l", "--grace=0s"]);
     nohup.args(net.options()).args(["--", "sh", "-c", "echo {}; read line; kill -s HUP $$"]);
     let mut holder = Proc::start_command(nohup);
     holder.find(TIMEOUT, |_| true);
@@ -88,7 +89,7 @@ fn hangup_stays_ignored_under_nohup() {
 
 #[test]
 fn killing_rgroups_or_the_supervisor_kills_the_command() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let (holder, ids) = start_stubborn(&net, &["--grace=1h"]);
     let next = successor(&net, &ids);
@@ -105,7 +106,7 @@ fn killing_rgroups_or_the_supervisor_kills_the_command() {
 
 #[test]
 fn command_that_exits_leaves_only_its_daemons_behind() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let (mut holder, ids) = start_stubborn(&net, &["--grace=300ms"]);
     let next = successor(&net, &ids);
@@ -117,7 +118,7 @@ fn command_that_exits_leaves_only_its_daemons_behind() {
 
 #[test]
 fn expiring_lease_terminates_and_then_kills_the_command() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     // The default lease leaves 1.5 s between the two signals.
     let mut voter = net.start("node", "N", &["--voters=1"]);
     voter.find(TIMEOUT, |v| v["type"] == "ready");
@@ -147,7 +148,7 @@ fn expiring_lease_terminates_and_then_kills_the_command() {
 
 #[test]
 fn paused_holder_kills_the_command_when_it_resumes() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let quick =
         ["-DFD_ALL3.interval=300ms", "-DFD_ALL3.timeout=2s", "-DVERIFY_SUSPECT2.timeout=500ms"];
     let _node = node(&net, "N", "1", &quick);
@@ -167,7 +168,7 @@ fn paused_holder_kills_the_command_when_it_resumes() {
 
 #[test]
 fn command_on_a_terminal_reads_input_and_handles_ctrl_c() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let script = r#"stty -echo; trap 'echo "{\"interrupted\": true}"' INT; echo {}
         read line || read line; sleep 200 & echo "{\"line\": $line}""#;
@@ -177,7 +178,7 @@ fn command_on_a_terminal_reads_input_and_handles_ctrl_c() {
     );
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).env("SHELL", "/bin/sh");
-    terminal.env("BINARY", env!("CARGO_BIN_EXE_rgroups")).env("SCRIPT", script);
+    terminal.env("BINARY", RGROUPS.path).env("SCRIPT", script);
     let mut holder = Proc::start_command(terminal);
     holder.find(TIMEOUT, |_| true);
     holder.write("\x037");
@@ -188,7 +189,7 @@ fn command_on_a_terminal_reads_input_and_handles_ctrl_c() {
 
 #[test]
 fn killing_both_rgroups_and_the_supervisor_kills_the_command() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _node = node(&net, "N", "1", &[]);
     let script = r#"echo "{\"script\": $$, \"child\": $$, \"daemon\": $$, \"supervisor\": $PPID}"
         exec sleep 200"#;

@@ -1,13 +1,14 @@
 //! Interactive use: a command exits on a signal while it waits for input.
 #![cfg(unix)]
 
+use crate::RGROUPS;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Starts a lone `chat` member whose standard input stays open and empty.
 fn chat(mcast_port: &str) -> Child {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_rgroups"))
+    let mut child = Command::new(RGROUPS.path)
         .args(["chat", "alone", "-n", "A", "-D", "UDP.bind_addr=127.0.0.1", "-D", mcast_port])
         .args(["-D", "GMS.join_timeout=100ms", "-D", "PING.join_wait=100ms"])
         .stdin(Stdio::piped())

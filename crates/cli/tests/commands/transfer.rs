@@ -1,8 +1,7 @@
 //! `send` and `recv`: every message arrives exactly once and in order, within the memory bound.
 
-use crate::common;
-
-use common::{Net, Proc, TIMEOUT, names};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, Proc, TIMEOUT, names};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -70,12 +69,12 @@ fn small_messages(net: &Net) {
 
 #[test]
 fn udp_many_small_messages_arrive_once_and_in_order() {
-    small_messages(&Net::udp());
+    small_messages(&Net::udp(RGROUPS));
 }
 
 #[test]
 fn tcp_many_small_messages_arrive_once_and_in_order() {
-    small_messages(&Net::tcp());
+    small_messages(&Net::tcp(RGROUPS));
 }
 
 fn large_message(net: &Net) {
@@ -90,17 +89,17 @@ fn large_message(net: &Net) {
 
 #[test]
 fn udp_one_large_message_arrives_whole() {
-    large_message(&Net::udp());
+    large_message(&Net::udp(RGROUPS));
 }
 
 #[test]
 fn tcp_one_large_message_arrives_whole() {
-    large_message(&Net::tcp());
+    large_message(&Net::tcp(RGROUPS));
 }
 
 #[test]
 fn unicast_reaches_only_the_named_member() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut b = net.start("recv", "B", &[]);
     b.view(TIMEOUT, &["B"]);
     let mut c = net.start("recv", "C", &[]);
@@ -117,13 +116,17 @@ fn unicast_reaches_only_the_named_member() {
 
 #[test]
 fn recv_exits_with_5_when_messages_are_missing() {
-    let r = Net::udp().start("recv", "B", &["--count", "1", "--for", "200ms"]);
+    let r = Net::udp(RGROUPS).start("recv", "B", &["--count", "1", "--for", "200ms"]);
     assert_eq!(r.wait(TIMEOUT).code, Some(5));
 }
 
 #[test]
 fn send_times_out_waiting_for_members() {
-    let s = Net::udp().start("send", "A", &["--members", "2", "--join-timeout", "2s", "--", "x"]);
+    let s = Net::udp(RGROUPS).start(
+        "send",
+        "A",
+        &["--members", "2", "--join-timeout", "2s", "--", "x"],
+    );
     let ended = s.wait(Duration::from_secs(20));
     assert_eq!(ended.code, Some(4));
     assert!(ended.stderr.contains("1 of 2 members"), "{}", ended.stderr);
@@ -131,7 +134,7 @@ fn send_times_out_waiting_for_members() {
 
 #[test]
 fn send_reports_a_receiver_that_joins_while_the_confirmation_is_pending() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let patient = "-DFD_ALL3.timeout=60s";
     let mut b = net.start("recv", "B", &[patient]);
     b.view(TIMEOUT, &["B"]);

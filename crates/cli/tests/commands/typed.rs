@@ -1,11 +1,12 @@
 //! `send`, `recv` and `request` exchange JSON with the typed topics and methods of a library member.
 
-use crate::common::{self, CommandOutput, Net, Proc, TIMEOUT, eventually};
+use crate::RGROUPS;
 use bytes::Bytes;
 use rgroups::codec::Raw;
 use rgroups::rpc::Method;
 use rgroups::topic::{Item, Subscription};
 use rgroups::{Channel, ChannelBuilder, Config, Headers, block_on};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, eventually};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -57,7 +58,7 @@ fn send(net: &Net, args: &[&str]) -> Proc {
 /// Starts a command with text output.
 fn start_text(net: &Net, args: &[&str]) -> Proc {
     let args: Vec<&str> = args.iter().copied().chain(net.options()).collect();
-    Proc::start(&args)
+    RGROUPS.start(&args)
 }
 
 #[track_caller]
@@ -70,7 +71,7 @@ fn assert_status(ended: &CommandOutput, code: i32, status: &str) {
 
 #[test]
 fn send_publishes_lines_with_headers_as_an_administrative_member() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let (ch, mut orders) = subscriber(&net);
     let mut sender = send(&net, &["--header", "query=a=b"]);
     for _ in 0..2 {
@@ -87,7 +88,7 @@ fn send_publishes_lines_with_headers_as_an_administrative_member() {
 
 #[test]
 fn send_fails_if_the_subscriber_cannot_decode_the_value() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let (_ch, mut orders) = subscriber(&net);
     let sender = send(&net, &["--", "7"]);
     assert!(matches!(consume(&mut orders), Item::Gap(_)));
@@ -96,7 +97,7 @@ fn send_fails_if_the_subscriber_cannot_decode_the_value() {
 
 #[test]
 fn only_the_deliver_level_waits_for_the_subscriber() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let (_ch, mut orders) = subscriber(&net);
     for level in ["--ack=receive", "--ack=contiguous"] {
         assert_status(&send(&net, &[level, "--", APPLES]).wait(TIMEOUT), 0, "confirmed");
@@ -112,7 +113,7 @@ fn only_the_deliver_level_waits_for_the_subscriber() {
 
 #[test]
 fn send_reports_that_no_member_is_subscribed() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let _ch = block_on(builder(&net, "B").join("demo")).unwrap();
     let to_all = send(&net, &["--", APPLES]).wait(TIMEOUT);
     assert_status(&to_all, 0, "not_subscribed");
@@ -124,7 +125,7 @@ fn send_reports_that_no_member_is_subscribed() {
 
 #[test]
 fn recv_shows_values_headers_and_gaps() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let ch = block_on(builder(&net, "B").join("demo")).unwrap();
     let mut as_json = net.start("recv", "J", &["--topic=t", "--count=2"]);
     as_json.find(TIMEOUT, |v| v["type"] == "view");
@@ -153,7 +154,7 @@ fn recv_shows_values_headers_and_gaps() {
 #[test]
 fn send_reaches_recv_with_and_without_a_topic() {
     for route in [&["--topic=t"][..], &[]] {
-        let net = Net::tcp();
+        let net = Net::tcp(RGROUPS);
         let mut receiver = net.start("recv", "B", &[route, &["--count=1"]].concat());
         receiver.find(TIMEOUT, |v| v["type"] == "view");
         let args = [route, &["--members=2", "--header=id=1", "--", APPLES]].concat();
@@ -168,7 +169,7 @@ fn send_reaches_recv_with_and_without_a_topic() {
 #[test]
 #[cfg(target_os = "linux")]
 fn recv_does_not_acknowledge_a_value_that_it_cannot_write() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut receiver = net.start("recv", "B", &["--topic=orders", "--out=/dev/full"]);
     receiver.find(TIMEOUT, |v| v["type"] == "view");
     let sent = send(&net, &["--", APPLES]).wait(TIMEOUT);
@@ -177,7 +178,7 @@ fn recv_does_not_acknowledge_a_value_that_it_cannot_write() {
 
 #[test]
 fn request_calls_a_typed_method_on_a_role() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = builder(&net, "B").role("stock").serve(RESERVE, |caller, order| async move {
         if order.quantity > 5 {
@@ -214,11 +215,11 @@ fn invalid_input_is_a_usage_error_that_names_its_origin() {
         ("request demo m --data={", "--data is not valid JSON"),
         ("request demo m --header=id=1", "only to typed methods"),
     ] {
-        let ended = common::run(&command.split(' ').collect::<Vec<_>>());
+        let ended = RGROUPS.run(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(ended.code, Some(2), "{ended:?}");
         assert!(ended.stderr.contains(expected), "{ended:?}");
     }
-    let mut sender = Net::udp().start("send", "A", &["--topic=t"]);
+    let mut sender = Net::udp(RGROUPS).start("send", "A", &["--topic=t"]);
     sender.write("1\n\n{");
     let ended = sender.wait(TIMEOUT);
     assert_eq!(ended.code, Some(2), "{ended:?}");
@@ -227,7 +228,7 @@ fn invalid_input_is_a_usage_error_that_names_its_origin() {
 
 #[test]
 fn status_names_the_slowest_subscriber_among_many_topics() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let (_b, mut orders) = subscriber(&net);
     let c = block_on(builder(&net, "C").join("demo")).unwrap();
     let _idle: Vec<_> =

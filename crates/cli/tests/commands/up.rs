@@ -1,8 +1,7 @@
 //! `up` and `up-ctl`: a local cluster of processes, with partitions and other faults.
 
-use crate::common;
-
-use common::{CommandOutput, Net, Proc, TIMEOUT, names};
+use crate::RGROUPS;
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, eventually, names};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -25,13 +24,13 @@ impl Up {
         let mut args = vec!["--json", "up", "--every", "20ms", "--transport", net.transport];
         args.extend(net.settings());
         args.extend(extra_args);
-        Proc::start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
+        RGROUPS.start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
     }
 
     fn ctl(&self, args: &[&str]) -> CommandOutput {
         let folder = self.folder.to_str().expect("a string");
         let all = [&["--json", "up-ctl"], args].concat();
-        Proc::start_with_env(&all, &[("XDG_RUNTIME_DIR", folder)]).wait(TIMEOUT * 2)
+        RGROUPS.start_with_env(&all, &[("XDG_RUNTIME_DIR", folder)]).wait(TIMEOUT * 2)
     }
 
     pub(crate) fn ctl_ok(&self, args: &[&str]) -> Value {
@@ -76,7 +75,7 @@ fn partition_and_heal(net: &Net, test: &str) {
     assert!(merged.windows(2).all(|w| w[0] == w[1]), "{merged:?}");
     up.ctl_ok(&["stop"]);
     let Up { proc, .. } = &mut up;
-    let ended = std::mem::replace(proc, Proc::start(&["version"])).wait(TIMEOUT);
+    let ended = std::mem::replace(proc, RGROUPS.start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let views = ended.objects().into_iter().filter(|o| o["type"] == "view" && o["merge"] == true);
     assert_eq!(views.count(), 0, "no member may merge twice");
@@ -84,17 +83,17 @@ fn partition_and_heal(net: &Net, test: &str) {
 
 #[test]
 fn udp_a_healed_partition_ends_in_one_merge_view() {
-    partition_and_heal(&Net::udp(), "udp");
+    partition_and_heal(&Net::udp(RGROUPS), "udp");
 }
 
 #[test]
 fn tcp_a_healed_partition_ends_in_one_merge_view() {
-    partition_and_heal(&Net::tcp(), "tcp");
+    partition_and_heal(&Net::tcp(RGROUPS), "tcp");
 }
 
 #[test]
 fn killed_left_and_added_members_show_in_the_views() {
-    let mut up = Up::start(&Net::udp(), "members", &[]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "members", &[]);
     up.view("C", &["A", "B", "C"]);
     up.ctl_ok(&["kill", "A"]);
     let (_, suspicion) = up.proc.find(TIMEOUT, |v| v["type"] == "suspected" && v["suspect"] == "A");
@@ -116,7 +115,7 @@ fn killed_left_and_added_members_show_in_the_views() {
 
 #[test]
 fn leader_of_the_store_is_shown_and_replaced() {
-    let mut up = Up::start(&Net::udp(), "leader", &[]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "leader", &[]);
     let (_, first) = up.proc.find(TIMEOUT, |v| v["type"] == "store_leader");
     let has_roles = |up: &Up, expected: [&str; 3]| {
         let status = up.ctl_ok(&["status"]);
@@ -124,7 +123,7 @@ fn leader_of_the_store_is_shown_and_replaced() {
         roles.sort_unstable();
         roles == expected
     };
-    assert!(common::eventually(TIMEOUT, || has_roles(&up, ["leader", "voter", "voter"])));
+    assert!(eventually(TIMEOUT, || has_roles(&up, ["leader", "voter", "voter"])));
     up.ctl_ok(&["kill", first["member"].as_str().unwrap()]);
     up.proc.find(TIMEOUT, |v| v["type"] == "store_leader" && v["member"] != first["member"]);
     assert!(has_roles(&up, ["-", "leader", "voter"]));
@@ -132,12 +131,13 @@ fn leader_of_the_store_is_shown_and_replaced() {
 
 #[test]
 fn a_second_cluster_under_the_same_control_name_is_refused() {
-    let mut up = Up::start(&Net::udp(), "second", &["--nodes", "1"]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "second", &["--nodes", "1"]);
     up.view("A", &["A"]);
-    let ended = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1"]).wait(TIMEOUT);
+    let ended = Up::spawn_up(&up.folder, &Net::udp(RGROUPS), &["--nodes", "1"]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains("already up"), "{}", ended.stderr);
-    let mut other = Up::spawn_up(&up.folder, &Net::udp(), &["--nodes", "1", "--control", "other"]);
+    let mut other =
+        Up::spawn_up(&up.folder, &Net::udp(RGROUPS), &["--nodes", "1", "--control", "other"]);
     other.find(TIMEOUT, |v| v["type"] == "joined");
     up.ctl_ok(&["--control", "other", "stop"]);
     assert_eq!(other.wait(TIMEOUT).code, Some(0));
@@ -146,12 +146,13 @@ fn a_second_cluster_under_the_same_control_name_is_refused() {
 
 #[test]
 fn in_process_cluster_stops_after_its_duration() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let began = Instant::now();
     let args = ["--json", "up", "--transport", "inproc", "--for", "3s", "--control", "for-test"];
     let folder = std::env::temp_dir().join(format!("rgroups-{}-for", std::process::id()));
     std::fs::create_dir_all(&folder).expect("created");
-    let p = Proc::start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))]);
+    let p =
+        RGROUPS.start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))]);
     let ended = p.wait(TIMEOUT);
     let _ = std::fs::remove_dir_all(&folder);
     assert_eq!(ended.code, Some(0), "{} {net:?}", ended.stderr);
@@ -163,10 +164,10 @@ fn in_process_cluster_stops_after_its_duration() {
 
 #[test]
 fn a_signal_to_the_parent_makes_every_member_leave() {
-    let mut up = Up::start(&Net::udp(), "signal", &["--nodes", "2"]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "signal", &["--nodes", "2"]);
     up.view("B", &["A", "B"]);
     up.proc.signal("TERM");
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).wait(TIMEOUT);
+    let ended = std::mem::replace(&mut up.proc, RGROUPS.start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(143), "{}", ended.stderr);
     let clean = ended.objects().iter().filter(|o| o["clean"] == true).count();
     assert_eq!(clean, 2, "{ended:?}");
@@ -176,7 +177,7 @@ fn a_signal_to_the_parent_makes_every_member_leave() {
 /// and must not suspect it.
 #[test]
 fn pause_shorter_than_the_timeout_causes_no_exclusion() {
-    let mut up = Up::start(&Net::tcp(), "pause", &["-D", "FD_ALL3.timeout=10m"]);
+    let mut up = Up::start(&Net::tcp(RGROUPS), "pause", &["-D", "FD_ALL3.timeout=10m"]);
     let full_view = up.view("C", &["A", "B", "C"]);
     let refused = up.ctl(&["pause", "X", "1s"]);
     assert!(refused.stderr.contains("no member \"X\""), "{}", refused.stderr);
@@ -201,14 +202,14 @@ fn pause_shorter_than_the_timeout_causes_no_exclusion() {
     let status = up.ctl_ok(&["status"]);
     assert!(!status["data"].as_array().is_some_and(|l| l.iter().any(paused)), "{status}");
     up.ctl_ok(&["stop"]);
-    let ended = std::mem::replace(&mut up.proc, Proc::start(&["version"])).wait(TIMEOUT);
+    let ended = std::mem::replace(&mut up.proc, RGROUPS.start(&["version"])).wait(TIMEOUT);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(!ended.objects().iter().any(|v| v["suspect"] == "C"), "{:?}", ended.stdout);
 }
 
 #[test]
 fn up_reports_the_timers_that_it_shortens() {
-    let mut up = Up::start(&Net::udp(), "timers", &["--nodes=1", "-DFD_ALL3.timeout=9s"]);
+    let mut up = Up::start(&Net::udp(RGROUPS), "timers", &["--nodes=1", "-DFD_ALL3.timeout=9s"]);
     let (_, timers) = up.proc.find(TIMEOUT, |v| v["type"] == "timers");
     let expected = ["MERGE3.min_interval=1s", "MERGE3.max_interval=2s", "FD_ALL3.interval=1s"];
     assert_eq!(timers["shortened"], serde_json::json!(expected));

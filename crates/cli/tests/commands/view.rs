@@ -1,11 +1,10 @@
 //! `view`: prints the view of a cluster without joining it.
 
-use crate::common;
-
-use common::{Net, Proc, TIMEOUT, names};
+use crate::RGROUPS;
+use rgroups_test_support::{Net, Proc, TIMEOUT, names};
 
 fn view(net: &Net, extra_args: &[&str]) -> Proc {
-    Proc::start(&[&["view", "demo"], extra_args, &net.options().collect::<Vec<_>>()].concat())
+    RGROUPS.start(&[&["view", "demo"], extra_args, &net.options().collect::<Vec<_>>()].concat())
 }
 
 fn observing_changes_nothing(net: &Net) {
@@ -30,17 +29,17 @@ fn observing_changes_nothing(net: &Net) {
 
 #[test]
 fn observing_a_udp_group_changes_nothing() {
-    observing_changes_nothing(&Net::udp());
+    observing_changes_nothing(&Net::udp(RGROUPS));
 }
 
 #[test]
 fn observing_a_tcp_group_changes_nothing() {
-    observing_changes_nothing(&Net::tcp());
+    observing_changes_nothing(&Net::tcp(RGROUPS));
 }
 
 #[test]
 fn no_member_exits_with_4() {
-    for net in [Net::udp(), Net::tcp()] {
+    for net in [Net::udp(RGROUPS), Net::tcp(RGROUPS)] {
         let ended = view(&net, &["--timeout", "500ms"]).wait(TIMEOUT);
         assert_eq!(ended.code, Some(4), "{ended:?}");
         let message = "error[RG0314]: no member of cluster \"demo\" responded within 500ms";
@@ -51,7 +50,7 @@ fn no_member_exits_with_4() {
 
 #[test]
 fn follow_prints_changes_and_leaves_the_seed_port_free() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.view(TIMEOUT, &["A"]);
     let mut follower = view(&net, &["--json", "--follow", "--timeout", "30s"]);
@@ -71,7 +70,7 @@ fn follow_prints_changes_and_leaves_the_seed_port_free() {
 
 #[test]
 fn one_seed_that_is_not_the_coordinator_yields_all_names() {
-    let net = Net::tcp();
+    let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.view(TIMEOUT, &["A"]);
     let mut b = net.start("chat", "B", &[]);
@@ -80,5 +79,5 @@ fn one_seed_that_is_not_the_coordinator_yields_all_names() {
     let seed = format!("--hosts=127.0.0.1:{}", port.parse::<u16>().unwrap() + 1);
     let args =
         ["view", "demo", "--transport=tcp", &seed, "-DTCPPING.port_range=0", "--timeout=30s"];
-    assert_eq!(common::run(&args).stdout, ["[A|1] (2) [A, B]"]);
+    assert_eq!(RGROUPS.run(&args).stdout, ["[A|1] (2) [A, B]"]);
 }

@@ -2,9 +2,9 @@
 //!
 //! RG0440 reports a packet of an incompatible version, and RG0441 one of another cluster.
 
-use crate::{common, forge};
-
-use common::{Net, TIMEOUT};
+use crate::RGROUPS;
+use crate::forge;
+use rgroups_test_support::{Net, TIMEOUT};
 use std::net::{Ipv4Addr, UdpSocket};
 
 /// Multicasts `packet` to the members of `net`, `times` times.
@@ -21,7 +21,7 @@ fn multicast(net: &Net, packet: &[u8], times: usize) {
 
 #[test]
 fn incompatible_version_warns_once_per_peer() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.view(TIMEOUT, &["A"]);
     let mut packet = forge::multicast("demo", b"text");
@@ -42,7 +42,7 @@ fn incompatible_version_warns_once_per_peer() {
 
 #[test]
 fn foreign_cluster_on_the_same_group_warns_once() {
-    let net = Net::udp();
+    let net = Net::udp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.view(TIMEOUT, &["A"]);
     multicast(&net, &forge::multicast("other", b"text"), 100);

@@ -1,11 +1,11 @@
 //! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
 
 use crate::PROGRAM;
-use crate::process::{CommandOutput, Proc, TIMEOUT, run};
+use rgroups_test_support::{CommandOutput, Proc, TIMEOUT};
 use serde_json::{Value, json};
 
 fn bench(args: &[&str]) -> CommandOutput {
-    Proc::start(&[&["bench", "--json"], args].concat()).wait(TIMEOUT * 2)
+    PROGRAM.start(&[&["bench", "--json"], args].concat()).wait(TIMEOUT * 2)
 }
 
 /// Runs one round without warm-up, with the arguments in `words` and `more`, and returns the result.
@@ -123,7 +123,7 @@ fn latency_is_measured_at_percentages_of_the_capacity() {
 
 #[test]
 fn members_are_started_by_their_host_commands() {
-    let launched = format!("--host=127.0.0.1=env {PROGRAM}");
+    let launched = format!("--host=127.0.0.1=env {}", PROGRAM.path);
     let result = result_of("mcast --count=100 --host=127.0.0.1", &[&launched]);
     assert_eq!(result["hosts"], json!(["127.0.0.1", "127.0.0.1"]), "{result}");
     assert_eq!(result["rounds"][0]["delivered"], json!(2 * 2 * 100), "{result}");
@@ -145,7 +145,7 @@ fn members_are_started_by_their_host_commands() {
 fn table_continues_after_jgroups_fails() {
     let args = ["bench", "table", "--peer=java", "--only=join of", "--rounds=1"];
     let env = [("RGROUPS_JGROUPS_CP", "/nonexistent"), ("PATH", "/nonexistent")];
-    let ended = Proc::start_with_env(&args, &env).wait(TIMEOUT * 2);
+    let ended = PROGRAM.start_with_env(&args, &env).wait(TIMEOUT * 2);
     assert_eq!((ended.code, ended.stdout.len()), (Some(5), 4), "{ended:?}");
     for row in &ended.stdout[2..] {
         let cells: Vec<&str> = row.split(" | ").collect();
@@ -192,7 +192,7 @@ fn table_runs_the_selected_workload() {
 
 #[test]
 fn jgroups_members_require_a_class_path() {
-    let mut command = std::process::Command::new(PROGRAM);
+    let mut command = std::process::Command::new(PROGRAM.path);
     command.args(["bench", "mcast", "--peer=java"]).env_remove("RGROUPS_JGROUPS_CP");
     let ended = Proc::start_command(command).wait(TIMEOUT);
     assert_eq!(ended.code, Some(2));
@@ -331,7 +331,8 @@ fn compare_detects_a_regression() {
     };
     let result = |rate: u64, size: u64| json!({"schema": 1, "bench": "mcast", "size": size, "median": {"msgs_per_s": rate}});
     let (fast, slow) = (write("fast", result(1000, 64)), write("slow", result(900, 64)));
-    let compare = |before: &str, after: &str| run(&["bench", "--json", "compare", before, after]);
+    let compare =
+        |before: &str, after: &str| PROGRAM.run(&["bench", "--json", "compare", before, after]);
     assert_eq!(compare(&slow, &fast).code, Some(0));
     let worse = compare(&fast, &slow);
     assert_eq!(worse.code, Some(6), "{}", worse.stderr);

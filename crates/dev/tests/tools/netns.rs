@@ -1,8 +1,8 @@
 //! `bench --link`, which creates its own namespaces, and `bench --host` with namespaces as hosts.
 
 use crate::PROGRAM;
-use crate::process::{Proc, TIMEOUT, eventually, run};
-use crate::topology::Topology;
+use rgroups_test_support::Topology;
+use rgroups_test_support::{Proc, TIMEOUT, eventually};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -13,7 +13,7 @@ fn bench(words: &str) -> Value {
     let mut args = vec!["bench", "--json"];
     args.extend(words.split(' '));
     args.push("--nodes=3");
-    let ended = run(&args);
+    let ended = PROGRAM.run(&args);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     ended.objects().pop().expect("a result")
 }
@@ -81,7 +81,7 @@ fn bytes_sent(pid: u32) -> Option<u64> {
 #[ignore = "needs network namespaces"]
 fn killed_bench_leaves_no_process_behind() {
     let words = "bench mcast --nodes=2 --warm-up=0 --time=10m --link=10mbit";
-    let mut bench = Proc::start(&words.split(' ').collect::<Vec<_>>());
+    let mut bench = PROGRAM.start(&words.split(' ').collect::<Vec<_>>());
     let namespace = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let is_sending =
         |pid: &u32| namespace(*pid) != namespace(bench.id()) && bytes_sent(*pid) > Some(500_000);
@@ -101,13 +101,13 @@ fn killed_bench_leaves_no_process_behind() {
 #[ignore = "needs network namespaces"]
 fn bench_link_reports_missing_prerequisites() {
     let args = ["bench", "mcast", "--link=100mbit"];
-    let ended = Proc::start_with_env(&args, &[("PATH", "/nonexistent")]).wait(TIMEOUT);
+    let ended = PROGRAM.start_with_env(&args, &[("PATH", "/nonexistent")]).wait(TIMEOUT);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("`unshare` is not in PATH"), "{ended:?}");
 
     let mut unprivileged = Command::new("setpriv");
     unprivileged.args(["--bounding-set=-sys_admin", "--inh-caps=-sys_admin"]);
-    unprivileged.arg(PROGRAM).args(args);
+    unprivileged.arg(PROGRAM.path).args(args);
     let ended = Proc::start_command(unprivileged).wait(TIMEOUT);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("run as root"), "{ended:?}");
@@ -117,16 +117,16 @@ fn bench_link_reports_missing_prerequisites() {
 #[test]
 #[ignore = "needs network namespaces"]
 fn bench_runs_members_on_separate_hosts() {
-    let world = Topology::new("udp");
+    let world = Topology::create();
     // As with `ssh`, the member is not the process that `bench` starts.
     let hosts = [1, 2, 3, 3].map(|host| {
         let namespace = world.namespace(host);
-        format!("--host=10.77.0.{host}=ip netns exec {namespace} unshare --fork {PROGRAM}")
+        format!("--host=10.77.0.{host}=ip netns exec {namespace} unshare --fork {}", PROGRAM.path)
     });
     let bench = |words: &str| {
         let mut args = vec!["bench", "--json"];
         args.extend(words.split(' ').chain(hosts.iter().map(String::as_str)));
-        let ended = run(&args);
+        let ended = PROGRAM.run(&args);
         assert_eq!(ended.code, Some(0), "{ended:?}");
         let result = ended.objects().pop().expect("a result");
         assert!(result["clock_error_us"].is_number(), "{result}");
