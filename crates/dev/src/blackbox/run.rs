@@ -1,11 +1,10 @@
 //! One run: forms a group, injects faults under load, lets the group recover and checks it.
 
-use crate::blackbox::check::{Report, Rule};
+use crate::blackbox::check::{Report, Rule, confirmation};
 use crate::blackbox::cluster::Cluster;
 use crate::blackbox::history::MemberLog;
 use crate::blackbox::member::Command;
 use crate::blackbox::network::{HOSTS, Network, NetworkKind};
-use crate::blackbox::record::CallResult;
 use crate::blackbox::scenario::{MAJORITY, Scenario, VOTERS};
 use crate::blackbox::{check, record};
 use anyhow::{Result, ensure};
@@ -32,6 +31,9 @@ const SLOW_LINK_RATE: u32 = 20;
 
 /// How many times a flapping link recovers and fails again.
 const FLAPS: usize = 2;
+
+/// How many times the final calls are made, if their failures have a legitimate cause.
+const CONFIRM_ATTEMPTS: usize = 3;
 
 #[derive(Clone, Debug)]
 enum Fault {
@@ -254,10 +256,8 @@ impl Run {
 
     /// Requires a synchronous multicast and a flush to succeed at every member.
     fn confirm(&mut self) -> Result<()> {
-        // The first synchronous multicast after a lost sequencer tail reports that loss, once.
-        let mut may_report_loss = check::reports_lost_sequencer_tail(&self.cluster.history);
         // An overloaded machine can still exclude a member, which fails these calls legitimately.
-        for attempts_left in (0..3).rev() {
+        for attempt in 1..=CONFIRM_ATTEMPTS {
             if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
                 break;
             }
@@ -272,14 +272,18 @@ impl Run {
             if !self.expect("the final calls to return", returned)? {
                 break;
             }
-            let failed = self.cluster.live().filter(|m| !final_calls_succeeded(m));
-            let failed: Vec<&str> = failed.map(|m| m.name.as_str()).collect();
+            let failed: Vec<&MemberLog> =
+                self.cluster.live().filter(|m| !confirmation::succeeded(m)).collect();
             if failed.is_empty() {
                 break;
             }
-            let is_explained = may_report_loss || views(&self.cluster) != views_before;
-            may_report_loss = false;
-            if !is_explained || attempts_left == 0 {
+            // The first synchronous multicast after a lost sequencer tail reports that loss, once.
+            let history = &self.cluster.history;
+            let is_loss_report = attempt == 1
+                && failed.iter().all(|m| confirmation::only_reports_lost_tail(history, m));
+            let is_explained = is_loss_report || views(&self.cluster) != views_before;
+            if !is_explained || attempt == CONFIRM_ATTEMPTS {
+                let failed: Vec<&str> = failed.iter().map(|m| m.name.as_str()).collect();
                 self.problems.push(format!("the final send or flush failed at {failed:?}"));
                 break;
             }
@@ -329,9 +333,4 @@ impl Run {
 /// Returns whether the view of `member` is larger than half of the group.
 fn spans_halves(member: &MemberLog) -> bool {
     member.views.last().is_some_and(|last| last.view.members.len() > HOSTS / 2)
-}
-
-fn final_calls_succeeded(member: &MemberLog) -> bool {
-    let mut calls = member.calls.values().rev().take(2);
-    calls.all(|call| matches!(&call.result, Some(CallResult::Outcome(o)) if o.success))
 }

@@ -18,6 +18,10 @@ pub(crate) const MAJORITY: usize = VOTERS / 2 + 1;
 /// How long a lock holder keeps its lock without reaching the leader of the store.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
+/// One in this many scenarios of a soak tests the absence of a cluster key. The number is coprime
+/// to that of the combinations of stack and ordering, so that each of them gets its turn.
+const INSECURE_EVERY: u64 = 7;
+
 /// A preset protocol stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Stack {
@@ -50,9 +54,9 @@ pub(crate) struct Scenario {
     /// How many times each kind of fault is injected.
     #[arg(long, default_value_t = 1)]
     pub(crate) rounds: u32,
-    /// Use a cluster key, and rotate it every second.
+    /// Run without a cluster key. By default, members have one and rotate it every second.
     #[arg(long)]
-    pub(crate) keyed: bool,
+    pub(crate) insecure: bool,
 }
 
 impl Scenario {
@@ -65,13 +69,13 @@ impl Scenario {
                 ordering,
                 seed: 0,
                 rounds: 1,
-                keyed: false,
+                insecure: false,
             })
         });
         let valid = all.filter(|s| s.ordering == Ordering::Fifo || s.has_tail_repair());
         valid.cycle().zip(first_seed..).map(|(scenario, seed)| Self {
             seed,
-            keyed: seed % 3 == 0,
+            insecure: seed % INSECURE_EVERY == 0,
             ..scenario
         })
     }
@@ -102,8 +106,8 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stack, ordering) = (value_name(&self.stack), value_name(&self.ordering));
         let Self { seed, rounds, .. } = self;
-        let keyed = if self.keyed { " --keyed" } else { "" };
-        write!(f, "--stack {stack} --ordering {ordering} --seed {seed} --rounds {rounds}{keyed}")
+        let insecure = if self.insecure { " --insecure" } else { "" };
+        write!(f, "--stack {stack} --ordering {ordering} --seed {seed} --rounds {rounds}{insecure}")
     }
 }
 

@@ -49,7 +49,6 @@ fn the_guarantees_hold_under_faults_on_every_stack() {
             "--seed",
             &seed.to_string(),
         ]);
-        command.args((seed > 2).then_some("--keyed"));
         command.args(["--network", "loopback", "--dir", env!("CARGO_TARGET_TMPDIR")]);
         children.push(command.stdout(Stdio::piped()).spawn().expect("the test binary starts"));
     }

@@ -5,6 +5,7 @@
 
 mod acknowledgements;
 mod agreement;
+pub(crate) mod confirmation;
 mod coordination;
 mod delivery;
 mod report;
@@ -43,17 +44,6 @@ pub(crate) fn has_losses(history: &History) -> bool {
         .violated()
         .iter()
         .any(|rule| matches!(rule, Rule::NoLoss | Rule::TopicLoss | Rule::OneWay))
-}
-
-/// Returns whether a surviving member has reported that a sequencer's last multicasts may be lost.
-pub(crate) fn reports_lost_sequencer_tail(history: &History) -> bool {
-    if history.scenario.ordering != Ordering::Total {
-        return false;
-    }
-    history.members.iter().filter(|member| member.survived).any(|member| {
-        let mut changes = member.views.windows(2);
-        changes.any(|views| separation::loses_sequencer_tail(member.id, &views[0], &views[1]))
-    })
 }
 
 /// Returns whether a message passes through the sequencer.

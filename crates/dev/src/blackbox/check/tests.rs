@@ -1,6 +1,6 @@
 //! Each rule rejects a bad history, and accepts a good one that differs in one detail.
 
-use super::{Rule, check};
+use super::{Rule, check, confirmation};
 use crate::blackbox::history::{History, MemberLog};
 use crate::blackbox::record::{
     Call, CallId, CallResult, Level, MemberId, Notice, Outcome, Record, RouteCall, RouteRecord,
@@ -24,7 +24,7 @@ struct HistoryBuilder {
 
 impl HistoryBuilder {
     fn new(stack: Stack, ordering: Ordering) -> Self {
-        let scenario = Scenario { stack, ordering, seed: 0, rounds: 0, keyed: false };
+        let scenario = Scenario { stack, ordering, seed: 0, rounds: 0, insecure: false };
         let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
         let mut script = Self { history: History { scenario, start: 0, members }, time: 0 };
         ALL.iter().for_each(|member| script.log(*member, Record::Connected(*member)));
@@ -291,6 +291,7 @@ fn an_outcome_accounts_for_every_member_once() {
             success,
             acknowledged: acknowledged.into(),
             unacknowledged: unacknowledged.into(),
+            failed: Vec::new(),
             not_subscribed: Vec::new(),
             view_unchanged: true,
         };
@@ -530,21 +531,62 @@ fn a_publish_must_not_fail() {
     s.expect(&[Rule::Publish]);
 }
 
-#[test]
-fn lost_sequencer_tail_requires_total_order_and_a_report() {
-    for (ordering, is_reported, expected) in [
-        (Ordering::Total, true, true),
-        (Ordering::Total, false, false),
-        (Ordering::Fifo, true, false),
-    ] {
-        let mut s = HistoryBuilder::new(Stack::Tcp, ordering);
-        if is_reported {
-            s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
+/// The final calls of B, after the sequencer A has crashed.
+struct FinalCalls {
+    ordering: Ordering,
+    /// The member that raises `FlushIncomplete`.
+    event_at: Option<MemberId>,
+    send: Outcome,
+    flush: Outcome,
+}
+
+impl FinalCalls {
+    /// C has lost the tail, and the send lists it in `failed`.
+    fn reporting_lost_tail() -> Self {
+        let flush = Outcome { success: true, ..Outcome::default() };
+        Self { ordering: Ordering::Total, event_at: Some(C), send: failure(&[C], &[]), flush }
+    }
+
+    fn are_excused(self) -> bool {
+        let mut s = HistoryBuilder::new(Stack::Tcp, self.ordering);
+        if let Some(member) = self.event_at {
+            s.log(member, Record::Notice(Notice::FlushIncomplete(vec![A])));
         }
         s.view(&[B, C], 2, &[B, C]);
-        for member in &mut s.history.members {
-            member.survived = member.id != A;
+        let send = Call::Send(Send { level: Some(Level::Deliver), ..plain() });
+        for (call, outcome) in [(send, self.send), (Call::Flush, self.flush)] {
+            let id = s.call(B, call);
+            s.log(B, Record::Return { id, result: CallResult::Outcome(outcome) });
         }
-        assert_eq!(super::reports_lost_sequencer_tail(&s.history), expected);
+        let caller = s.history.member(B).unwrap();
+        assert!(!confirmation::succeeded(caller));
+        confirmation::only_reports_lost_tail(&s.history, caller)
+    }
+}
+
+fn failure(failed: &[MemberId], missing: &[MemberId]) -> Outcome {
+    let unacknowledged = [failed, missing].concat();
+    Outcome { unacknowledged, failed: failed.into(), ..Outcome::default() }
+}
+
+#[test]
+fn lost_tail_excuses_a_final_send_that_lists_the_member_as_failed() {
+    assert!(FinalCalls::reporting_lost_tail().are_excused());
+    assert!(FinalCalls { event_at: Some(B), ..FinalCalls::reporting_lost_tail() }.are_excused());
+}
+
+#[test]
+fn lost_tail_excuses_no_other_failure_of_the_final_calls() {
+    let excused = FinalCalls::reporting_lost_tail;
+    for (difference, calls) in [
+        ("the member is missing", FinalCalls { send: failure(&[], &[C]), ..excused() }),
+        ("another member is missing", FinalCalls { send: failure(&[C], &[B]), ..excused() }),
+        ("another member has failed", FinalCalls { send: failure(&[B], &[]), ..excused() }),
+        ("no member is listed", FinalCalls { send: failure(&[], &[]), ..excused() }),
+        ("the flush fails too", FinalCalls { flush: failure(&[C], &[]), ..excused() }),
+        ("no event was raised", FinalCalls { event_at: None, ..excused() }),
+        ("there is no sequencer", FinalCalls { ordering: Ordering::Fifo, ..excused() }),
+    ] {
+        assert!(!calls.are_excused(), "excused although {difference}");
     }
 }

@@ -173,6 +173,7 @@ impl Load {
                 success: outcome.is_success(),
                 acknowledged: member_ids(&outcome.acknowledged),
                 unacknowledged: member_ids(&unacknowledged),
+                failed: member_ids(&outcome.failed),
                 not_subscribed: member_ids(&outcome.not_subscribed),
                 view_unchanged: self.channel.view().id() == view_at_call,
             }),

@@ -96,13 +96,16 @@ pub(crate) fn main(setup: &str) -> Result<()> {
 
 async fn run(setup: Setup) -> Result<()> {
     let log = Rc::new(Log::open(&setup.log)?);
-    let builder = Channel::builder(config(&setup)?).insecure().name(&setup.name).lease(LEASE);
+    let builder = Channel::builder(config(&setup)?).name(&setup.name).lease(LEASE);
     let builder = match &setup.data_dir {
         Some(dir) => builder.voters(VOTERS as u32).data_dir(dir),
         None => builder.store_client(),
     };
-    let builder =
-        if setup.scenario.keyed { builder.cluster_key(keys::rotating()?) } else { builder };
+    let builder = if setup.scenario.insecure {
+        builder.insecure()
+    } else {
+        builder.cluster_key(keys::rotating()?)
+    };
     let mut builder = routes::serve(builder, Log::open(&setup.log)?);
     let subscription = builder.subscribe::<routes::Payload>(routes::TOPIC);
     let (channel, events) = builder.connect("blackbox").await?;

@@ -124,6 +124,8 @@ pub(crate) struct Outcome {
     pub(crate) acknowledged: Vec<MemberId>,
     /// The members that are reported as left, failed or missing.
     pub(crate) unacknowledged: Vec<MemberId>,
+    /// The part of `unacknowledged` that is reported as failed.
+    pub(crate) failed: Vec<MemberId>,
     pub(crate) not_subscribed: Vec<MemberId>,
     /// Whether the same view was installed before and after the call.
     pub(crate) view_unchanged: bool,

@@ -30,7 +30,7 @@ impl Script {
             ordering: Ordering::Fifo,
             seed: 0,
             rounds: 0,
-            keyed: false,
+            insecure: false,
         };
         let members = ["A", "B", "C"].map(|name| MemberLog::new(name.into())).into();
         let mut s = Self { history: History { scenario, start: 0, members }, time: 0 };
