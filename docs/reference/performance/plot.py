@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws the plots of performance.md into this directory. Requires matplotlib.
 
-Usage: cargo dev-bench table --peer java --json | docs/reference/performance/plot.py
+Usage: cargo dev-bench table --insecure --peer java --json | docs/reference/performance/plot.py
 """
 import json
 import sys

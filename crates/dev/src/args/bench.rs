@@ -457,6 +457,9 @@ pub(crate) struct TableArgs {
     /// Run only the workloads whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     pub(crate) only: Option<String>,
+    /// Filled in from the global options.
+    #[arg(skip)]
+    pub(crate) stack: StackArgs,
 }
 
 /// Parses a fraction from 0 to 0.5.

@@ -33,6 +33,9 @@ pub(crate) enum Command {
     },
     /// Measure performance. `cargo dev-bench` runs this command in a fully optimized build.
     ///
+    /// Members encrypt with a built-in cluster key, which is not secret. `--key-file` selects
+    /// another key, and `--insecure` none. Other systems and bare sockets are never encrypted.
+    ///
     /// Example: cargo dev-bench mcast --nodes 4 --time 5s --floor
     Bench {
         #[command(flatten)]
@@ -68,6 +71,9 @@ impl Command {
                 match &mut args.action {
                     BenchAction::Topics(a) => a.stack = global.stack.normalized(),
                     BenchAction::Store(a) => a.stack = global.stack.normalized(),
+                    BenchAction::Table(a) | BenchAction::Overload(a) => {
+                        a.stack = global.stack.normalized();
+                    }
                     _ => {}
                 }
                 if let Some(workers) = args.action.workers() {

@@ -9,7 +9,7 @@ use super::comparison::Comparison;
 use super::load::{Instruction, LatencyRound, Measurements, Report};
 use super::result::{median, percentiles};
 use super::workers::WorkerPool;
-use super::{baseline, hosts, java, workers};
+use super::{baseline, hosts, java, key, workers};
 use crate::args::{CallArgs, Level, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
@@ -37,6 +37,7 @@ pub(super) async fn run(
 ) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
     hosts::print(&a.workers, json);
+    key::print(&a.workers.stack, json);
     let timeout_ms = a.workers.timeout.as_millis() as u64;
     let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Caller).await?;
     let mut bare_sockets = match a.floor {
@@ -98,6 +99,7 @@ pub(super) async fn run(
         "topic": topic.then_some("string"),
         "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "cluster_key": key::is_used(&a.workers.stack),
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {
             "latency_p50_us": p50, "latency_p99_us": p99,

@@ -8,7 +8,7 @@ use super::comparison::Comparison;
 use super::load::Report;
 use super::result::median;
 use super::workers::{READY_TIMEOUT, WorkerPool};
-use super::{baseline, clock, hosts, workers};
+use super::{baseline, clock, hosts, key, workers};
 use crate::args::{ChangeArgs, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
@@ -87,6 +87,7 @@ async fn rounds(
 pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
     hosts::print(&a.workers, json);
+    key::print(&a.workers.stack, json);
     let mut java = Comparison::new(&a.workers, a.peer, WorkerRole::Watcher)?;
     let java_rounds = java.run(async |java| rounds(java, a, change, json).await).await;
     java.stop();
@@ -109,6 +110,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<u8
         "oldest": a.oldest, "first_member_ms": first_join_ms, "clock_error_us": clock_error_us,
         "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "cluster_key": key::is_used(&a.workers.stack),
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {"first_ms": median_of(first), "last_ms": median_of(last),
             "alone_ms": first_join_ms},

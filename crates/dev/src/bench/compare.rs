@@ -24,7 +24,7 @@ const COMPARED: [(&str, bool); 15] = [
     ("last_ms", false),
 ];
 /// The fields that must be equal for two results to be comparable.
-const WORKLOAD_FIELDS: [&str; 20] = [
+const WORKLOAD_FIELDS: [&str; 21] = [
     "bench",
     "transport",
     "nodes",
@@ -45,6 +45,7 @@ const WORKLOAD_FIELDS: [&str; 20] = [
     "hosts",
     "topic",
     "slow_s",
+    "cluster_key",
 ];
 
 /// Runs the command.

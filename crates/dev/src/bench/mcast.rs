@@ -10,7 +10,7 @@ use super::comparison::Comparison;
 use super::load::{Instruction, Measurements, ROUND_NUMBERS, Report, Round};
 use super::result::{BenchResult, RoundMeasurements};
 use super::workers::WorkerPool;
-use super::{hosts, java, machine, workers};
+use super::{hosts, java, key, machine, workers};
 use crate::args::{McastArgs, MulticastOrder, Transport, WorkerArgs, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
@@ -24,6 +24,7 @@ pub(super) async fn run(a: &McastArgs, json: bool) -> Result<u8, Failure> {
     let workers = WorkerArgs { order: a.order, ..a.workers.clone() };
     workers::check(&workers)?;
     hosts::print(&workers, json);
+    key::print(&workers.stack, json);
     measure(&McastArgs { workers, ..a.clone() }, "mcast", WorkerRole::Member, json).await
 }
 

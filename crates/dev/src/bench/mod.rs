@@ -29,6 +29,7 @@ mod hosts;
 mod idle;
 mod invoker;
 mod java;
+mod key;
 mod load;
 mod machine;
 mod mcast;
@@ -70,8 +71,8 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
         BenchAction::Topics(a) => topics::run(a, json).await.map(|()| 0),
         BenchAction::Udp(a) => mcast::bare(a, Transport::Udp, json).await,
         BenchAction::Tcp(a) => mcast::bare(a, Transport::Tcp, json).await,
-        BenchAction::Table(a) => table::run(&table::targets(a), a, json).await,
-        BenchAction::Overload(a) => table::run(&table::overload(a), a, json).await,
+        BenchAction::Table(a) => table::run(table::targets(a), a, json).await,
+        BenchAction::Overload(a) => table::run(table::overload(a), a, json).await,
         BenchAction::Rtt(a) => calls::run(a, None, false, json).await,
         BenchAction::Rsvp { calls, level, order, topic } => {
             let mut calls = calls.clone();

@@ -4,7 +4,7 @@
 
 use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};
-use super::{baseline, clock, hosts};
+use super::{baseline, clock, hosts, key};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -177,6 +177,8 @@ pub(super) struct BenchResult {
 
 impl BenchResult {
     pub(super) fn new(a: &McastArgs, bench: &str) -> Self {
+        // The benchmarks `udp` and `tcp` measure only bare sockets.
+        let has_members = bench == "mcast";
         let parameters = json!({
             "schema": 1, "bench": bench, "version": env!("CARGO_PKG_VERSION"),
             "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
@@ -186,6 +188,7 @@ impl BenchResult {
             "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
             "topic": a.topic,
             "config": a.workers.stack.config, "define": a.workers.stack.define,
+            "cluster_key": has_members && key::is_used(&a.workers.stack),
         });
         Self { parameters, size: a.size, rounds: Vec::new() }
     }

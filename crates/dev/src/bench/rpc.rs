@@ -10,7 +10,7 @@ use super::comparison::Comparison;
 use super::load::{Instruction, Measurements, Report, RpcRound};
 use super::result::{median, percentiles};
 use super::workers::WorkerPool;
-use super::{baseline, hosts, java, workers};
+use super::{baseline, hosts, java, key, workers};
 use crate::args::{RpcArgs, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
@@ -38,6 +38,7 @@ struct RoundMetrics {
 pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<u8, Failure> {
     workers::check(&a.workers)?;
     hosts::print(&a.workers, json);
+    key::print(&a.workers.stack, json);
     let nodes = a.workers.nodes;
     if a.clients.is_some_and(|c| c > nodes) {
         return Err(Failure::usage(format!("--clients exceeds --nodes ({nodes})")));
@@ -172,6 +173,7 @@ fn result(a: &RpcArgs, rows: &[RoundMetrics]) -> Value {
         "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
         "inline_handlers": a.inline_handlers,
         "config": a.workers.stack.config, "define": a.workers.stack.define,
+        "cluster_key": key::is_used(&a.workers.stack),
         "rounds": rows.iter().map(RoundMetrics::json).collect::<Vec<_>>(),
         "median": {
             "calls_per_s": median(|r| Some(r.rate)),

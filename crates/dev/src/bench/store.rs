@@ -3,6 +3,7 @@
 
 use super::baseline::{self, NamedMetric};
 use super::etcd::Etcd;
+use super::key;
 use super::load::{Instruction, Measurements, Report, StoreRound};
 use super::result::{median, percentiles};
 use super::store_member::{CALLERS, VALUE_SIZE, VOTERS, directory, run_round};
@@ -45,6 +46,7 @@ impl Drop for DataDirectory {
 pub(super) async fn run(a: &StoreArgs, json: bool) -> Result<(), Failure> {
     let worker_args = worker_args(a);
     workers::check(&worker_args)?;
+    key::print(&a.stack, json);
     let path = directory(&workers::cluster_name());
     std::fs::create_dir(&path)
         .map_err(|e| Failure::run(format!("cannot create {}: {e}", path.display())))?;
@@ -82,6 +84,7 @@ pub(super) async fn run(a: &StoreArgs, json: bool) -> Result<(), Failure> {
         "schema": 1, "bench": "store", "version": env!("CARGO_PKG_VERSION"),
         "transport": a.transport.name(), "nodes": VOTERS, "size": VALUE_SIZE, "callers": CALLERS,
         "time_s": a.time.as_secs_f64(), "config": a.stack.config, "define": a.stack.define,
+        "cluster_key": key::is_used(&a.stack),
         "rounds": ours, "median": medians,
     });
     let comparison = baseline::compare(&mut result, "etcd", &ours, &theirs, &METRICS);

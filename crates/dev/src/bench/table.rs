@@ -2,7 +2,7 @@
 //! it can be repeated on its own.
 
 use super::comparison::PARTIAL_SUCCESS;
-use super::{java, machine};
+use super::{java, key, machine};
 use crate::args::{Implementation, TableArgs};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
@@ -98,7 +98,7 @@ pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
     for n in [1, 32, 64, 128] {
         let target = "per member: < 0.1 % CPU, <= 15 MB";
         all.push(load(
-            format!("{n} idle in one process"),
+            format!("{n} idle in one process, without sockets or a key"),
             target,
             IDLE,
             &format!("idle --nodes {n}"),
@@ -133,9 +133,18 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Workload> {
 
 /// Runs all workloads. A failed workload gets a row too, and makes the command fail at the end.
 /// If only JGroups members failed, the exit code is [`PARTIAL_SUCCESS`].
-pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result<u8, Failure> {
-    let only = |l: &&Workload| a.only.as_ref().is_none_or(|text| l.name.contains(text.as_str()));
-    let loads: Vec<&Workload> = loads.iter().filter(only).collect();
+pub(super) async fn run(
+    mut loads: Vec<Workload>,
+    a: &TableArgs,
+    json: bool,
+) -> Result<u8, Failure> {
+    if let Some(text) = &a.only {
+        loads.retain(|load| load.name.contains(text.as_str()));
+    }
+    for load in &mut loads {
+        let options = a.stack.file_options().into_iter();
+        load.args.extend(options.map(|option| option.to_string_lossy().into_owned()));
+    }
     if loads.is_empty() {
         return Err(Failure::usage("cannot select workloads: no workload name matches --only"));
     }
@@ -143,10 +152,11 @@ pub(super) async fn run(loads: &[Workload], a: &TableArgs, json: bool) -> Result
         java::class_path()?;
     }
     if !json {
-        output::line(
-            "| workload | target | result | bare sockets (rgroups / sockets) | \
-             JGroups (rgroups / JGroups) | command: cargo dev-bench |",
-        );
+        output::line(&format!(
+            "| workload | target | rgroups {} | unencrypted bare sockets (rgroups / sockets) | \
+             unencrypted JGroups (rgroups / JGroups) | command: cargo dev-bench |",
+            key::label(&a.stack)
+        ));
         output::line("|---|---|---|---|---|---|");
     }
     let (mut failed, mut java_failed) = (Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 //! The same workers run the three workloads in alternation. A ratio is the median of the ratios of
 //! adjacent rounds, so that a change in the machine's speed affects both sides alike.
 
+use super::key;
 use super::load::{ROUND_NUMBERS, Round};
 use super::mcast::run_round;
 use super::result::median;
@@ -29,6 +30,7 @@ pub(super) async fn run(a: &TopicsArgs, json: bool) -> Result<(), Failure> {
         workers::check(&worker_args(a, *transport))?;
     }
     if !json {
+        output::line(&format!("rgroups runs {}\n", key::label(&a.stack)));
         output::line("| transport | size | raw messages | topic of bytes | topic of structs |");
         output::line("|---|---|---|---|---|");
     }
@@ -108,6 +110,7 @@ fn print(a: &TopicsArgs, transport: &str, size: usize, rounds: &[Rates], json: b
             "schema": 1, "bench": "topics", "version": env!("CARGO_PKG_VERSION"),
             "transport": transport, "nodes": a.nodes, "size": size, "time_s": a.time.as_secs_f64(),
             "config": a.stack.config, "define": a.stack.define,
+            "cluster_key": key::is_used(&a.stack),
             "rounds": rounds, "msgs_per_s": rates,
             "ratio_to_raw": {"bytes": bytes_ratio, "struct": struct_ratio},
         });

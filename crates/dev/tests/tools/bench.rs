@@ -43,6 +43,15 @@ fn mcast_delivers_all_messages_over_tcp() {
     mcast_delivers_all_messages("tcp");
 }
 
+#[test]
+fn table_passes_insecure_on_to_its_workloads() {
+    for (options, has_key) in [(&[][..], true), (&["--insecure"], false)] {
+        let table = ["table", "--only=join of the 4th member, tcp", "--rounds=1"];
+        let ended = bench(&[&table, options].concat());
+        assert_eq!(ended.objects()[0]["result"]["cluster_key"], has_key, "{ended:?}");
+    }
+}
+
 /// The command fails if two members deliver in different orders.
 #[test]
 fn mcast_supports_total_and_uniform_order() {

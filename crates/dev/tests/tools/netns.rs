@@ -55,6 +55,18 @@ fn bench_link_reuses_the_host_of_a_killed_member() {
     assert_eq!(result["rounds"].as_array().map(Vec::len), Some(2), "{result}");
 }
 
+/// A member that uses the network without authentication logs RG0500.
+#[test]
+#[ignore = "needs network namespaces"]
+fn bench_members_have_a_key_unless_insecure_is_given() {
+    let join = ["bench", "--json", "join", "--nodes=2", "--rounds=1", "--link=100mbit"];
+    for (options, has_key) in [(&[][..], true), (&["--insecure"], false)] {
+        let ended = PROGRAM.run(&[&join, options].concat());
+        assert_eq!(ended.objects()[0]["cluster_key"], has_key, "{ended:?}");
+        assert_eq!(ended.stderr.contains("RG0500"), !has_key, "{ended:?}");
+    }
+}
+
 /// Returns the parent of a process, or `None` if the process has exited.
 fn parent_of(pid: u32) -> Option<u32> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
