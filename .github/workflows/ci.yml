@@ -70,6 +70,17 @@ jobs:
       - run: cargo run --locked -p rgroups-cli --no-default-features -- up --for 10s
       - run: cargo test --locked --no-fail-fast --workspace ${{ matrix.select }}
 
+  swarms:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo build --locked --profile test -p rgroups-dev
+      - run: sh .ci/swarms target/debug/rgroups-dev
+      - name: Check that the swarm finds injected bugs
+        run: cargo test --locked -p rgroups-sim --features mutants --test mutants
+
   java:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

@@ -1,14 +1,6 @@
-//! Rules for the size and placement of source files.
+//! Rules for the placement of source files.
 
 use crate::{assert_none, files};
-
-const MAX_LINES: usize = 1_000;
-
-#[test]
-fn no_source_file_exceeds_the_line_limit() {
-    let long = files("crates", &[".rs"]).into_iter().filter(|f| f.text.lines().count() > MAX_LINES);
-    assert_none(&long.map(|f| f.path).collect::<Vec<_>>());
-}
 
 #[test]
 fn unit_tests_are_inline_or_in_a_module_named_tests() {

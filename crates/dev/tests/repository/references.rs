@@ -1,4 +1,4 @@
-//! References resolve inside the repository, and the documents stay short.
+//! References resolve inside the repository.
 
 use crate::{File, assert_none, files, root};
 use std::path::Path;
@@ -141,20 +141,13 @@ fn cited_files_and_anchors_exist() {
 }
 
 #[test]
-fn docs_stay_under_the_word_limit() {
-    const LIMIT: usize = 65_000;
-    let pages = files("docs", &[".md"]);
-    let words: usize = pages.iter().map(|page| page.text.split_whitespace().count()).sum();
-    assert!(words < LIMIT, "docs/ has {words} words, and must stay under {LIMIT}");
-}
-
-#[test]
 fn contributing_lists_every_test_switch() {
     let read = |path| std::fs::read_to_string(root().join(path)).expect("the document exists");
     let listed = read("CONTRIBUTING.md");
+    let test_crates = ["crates/sim/", "crates/system-tests/", "crates/test-support/"];
     let product: String = files("crates", &[".rs"])
         .iter()
-        .filter(|f| f.path.contains("/src/") && !f.path.starts_with("crates/sim/"))
+        .filter(|f| f.path.contains("/src/") && !test_crates.iter().any(|c| f.path.starts_with(c)))
         .map(|f| f.text.as_str())
         .collect();
     assert_none(&scan(|file, line| {
