@@ -6,8 +6,10 @@ mod net;
 mod process;
 mod program;
 mod topology;
+mod workload;
 
 pub use net::Net;
-pub use process::{CommandOutput, Proc, TIMEOUT, eventually, names};
+pub use process::{CHILD_ENV, CommandOutput, Proc, TIMEOUT, eventually, names};
 pub use program::Program;
 pub use topology::Topology;
+pub use workload::{duration_or, is_full_size};

@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 /// Default timeout for any step of a test.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The variable in which a test passes arguments to a copy of its own binary.
+pub const CHILD_ENV: &str = "RGROUPS_TEST_CHILD";
+
 /// A running command, which is killed when this handle is dropped.
 #[derive(Debug)]
 pub struct Proc {

@@ -197,7 +197,7 @@ impl Topology {
     /// Returns a command that runs its arguments on a host, in a mount namespace of its own.
     pub fn command(&self, host: usize) -> Command {
         let mut ip = Command::new("ip");
-        ip.args(["netns", "exec", self.namespace(host)]).env("RGROUPS_INSECURE", "1");
+        ip.args(["netns", "exec", self.namespace(host)]);
         ip
     }
 

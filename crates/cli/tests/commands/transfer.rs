@@ -1,7 +1,7 @@
 //! `send` and `recv`: every message arrives exactly once and in order, within the memory bound.
 
 use crate::RGROUPS;
-use rgroups_test_support::{Net, Proc, TIMEOUT, names};
+use rgroups_test_support::{Net, Proc, TIMEOUT, is_full_size, names};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -55,10 +55,10 @@ fn transfer(net: &Net, messages: u64, bytes: u64, options: &[&str]) {
     }
 }
 
-/// Returns the multiplier for the amount sent. `RGROUPS_TRANSFER_FACTOR=20`, meant for a release
+/// Returns the multiplier for the amount sent. `RGROUPS_FULL_SIZE=1`, meant for a release
 /// build, sends a million small messages and 100 MB files.
 fn factor() -> u64 {
-    std::env::var("RGROUPS_TRANSFER_FACTOR").ok().and_then(|f| f.parse().ok()).unwrap_or(1)
+    if is_full_size() { 20 } else { 1 }
 }
 
 fn small_messages(net: &Net) {

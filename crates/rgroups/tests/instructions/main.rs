@@ -4,7 +4,7 @@
 //!
 //! ```sh
 //! cargo test --profile perf -p rgroups --test instructions -- --ignored              # compare
-//! RGROUPS_RECORD=1 cargo test --profile perf -p rgroups --test instructions -- --ignored   # record
+//! RGROUPS_REWRITE=1 cargo test --profile perf -p rgroups --test instructions -- --ignored   # record
 //! ```
 
 #[path = "../../../core/tests/allocations/cluster.rs"]
@@ -244,7 +244,7 @@ fn recorded() -> BTreeMap<String, f64> {
 /// Returns the reason why a count fails the test, if it does.
 fn regression(before: Option<f64>, now: f64) -> Option<&'static str> {
     match before {
-        None => Some("not recorded: run with RGROUPS_RECORD=1"),
+        None => Some("not recorded: run with RGROUPS_REWRITE=1"),
         Some(before) if now > before * (1.0 + TOLERANCE) => {
             Some("more than 5 % above the recorded count")
         }
@@ -255,7 +255,7 @@ fn regression(before: Option<f64>, now: f64) -> Option<&'static str> {
 /// Counts every workload and prints the results. Returns whether all are within the tolerance.
 fn compare() -> Result<bool, String> {
     let before = recorded();
-    let record = std::env::var_os("RGROUPS_RECORD").is_some();
+    let record = std::env::var_os("RGROUPS_REWRITE").is_some();
     let (mut lines, mut good) = (String::new(), true);
     let mut without_layer = None;
     for (name, _) in WORKLOADS {

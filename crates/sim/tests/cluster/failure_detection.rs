@@ -1,6 +1,7 @@
 //! Accuracy of failure detection. A member that is late, or unreachable over one path, is not
 //! considered dead, and every exclusion has an accuser and evidence.
 
+use crate::seed_range::seeds;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Evidence, Rng, Trace};
 use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
@@ -182,9 +183,8 @@ fn every_exclusion_has_accuser_and_evidence() {
 /// member without relying on that timeout.
 #[test]
 fn crashed_member_is_excluded_after_its_accuser_departs() {
-    let seeds = std::env::var("RGROUPS_CRASH_SEEDS").ok().and_then(|s| s.parse().ok());
     let mut slow = Vec::new();
-    for seed in 0..seeds.unwrap_or(200) {
+    for seed in seeds(200) {
         let mut rng = Rng::new(seed);
         let plan = plans()[seed as usize % 2].clone();
         let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(seed, plan) });

@@ -1,14 +1,10 @@
 //! Discovery of an existing group under packet loss.
 
+use crate::seed_range::seeds;
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings};
-
-/// Returns the number of seeds. `RGROUPS_JOIN_SEEDS` overrides it.
-fn seeds() -> u64 {
-    std::env::var("RGROUPS_JOIN_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(200)
-}
 
 /// Returns the duration of the join, or `None` if the joiner founded a group of its own.
 fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
@@ -27,8 +23,10 @@ fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
 
 #[test]
 fn joiner_finds_group_under_20_percent_loss() {
-    let alone = (0..seeds()).filter(|s| joins(*s, StackPlan::udp(), 0.2).is_none()).count() as u64;
+    let seeds = seeds(200);
+    let runs = seeds.end - seeds.start;
+    let alone = seeds.filter(|s| joins(*s, StackPlan::udp(), 0.2).is_none()).count() as u64;
     // A request and its response both arrive with probability 0.64, so eight consecutive attempts
     // fail once in 3,500 runs.
-    assert!(alone * 100 <= seeds(), "{alone} of {} joiners founded a group of their own", seeds());
+    assert!(alone * 100 <= runs, "{alone} of {runs} joiners founded a group of their own");
 }

@@ -1,5 +1,6 @@
 //! Tests of whole clusters in virtual time.
 
+mod seed_range;
 mod state_common;
 
 mod acknowledgements;

@@ -6,12 +6,13 @@
 //! `survivors_agree_on_tail_of_crashed_sender` takes 16 minutes:
 //!
 //! ```text
-//! RGROUPS_TAIL_SEEDS=10000 cargo test --profile swarm -p rgroups-sim --test cluster tail_repair:: -- --nocapture
+//! RGROUPS_SEEDS=10000 cargo test --profile swarm -p rgroups-sim --test cluster tail_repair:: -- --nocapture
 //! ```
 //!
-//! `RGROUPS_TAIL_FIRST` sets the first seed. With `RGROUPS_TAIL_SEEDS=1`, a failing seed prints its
+//! `RGROUPS_SEED` sets the first seed. With `RGROUPS_SEEDS=1`, a failing seed prints its
 //! transcript.
 
+use crate::seed_range::{is_single_seed, seeds};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};
 use rgroups_sim::history::{EventKind, MessageId};
@@ -21,16 +22,6 @@ use rgroups_sim::{Cluster, Outgoing, Settings};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration as RealTime, Instant};
-
-fn env_u64(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().and_then(|s| s.parse().ok())
-}
-
-/// Returns the seeds to run: `default_count` of them, unless `RGROUPS_TAIL_SEEDS` is set.
-fn seeds(default_count: u64) -> Range<u64> {
-    let first = env_u64("RGROUPS_TAIL_FIRST").unwrap_or(0);
-    first..first + env_u64("RGROUPS_TAIL_SEEDS").unwrap_or(default_count)
-}
 
 /// Draws a group size from 3 to 50, such that half of the groups have fewer than 12 members.
 fn members(rng: &mut Rng) -> usize {
@@ -54,7 +45,7 @@ fn run(seed: u64, extra_crashes: usize) -> Outcome {
     let members = members(&mut rng).max(3 + extra_crashes);
     let names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
     let settings = Settings::new(seed, StackPlan::udp());
-    let keep_lines = env_u64("RGROUPS_TAIL_SEEDS") == Some(1);
+    let keep_lines = is_single_seed();
     let mut cluster = Cluster::new(Settings { sampling: None, keep_lines, ..settings });
     cluster.form(&names);
     let victim = &names[rng.below(members as u64) as usize];

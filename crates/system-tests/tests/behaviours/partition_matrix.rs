@@ -2,7 +2,7 @@
 //! The group must converge to one view within 15 s of healing, and
 //! pass all oracles.
 //!
-//! By default every eleventh case runs. `RGROUPS_WHOLE_MATRIX=1` runs all cases and compares the
+//! By default every eleventh case runs. `RGROUPS_FULL_SIZE=1` runs all cases and compares the
 //! result with `docs/reference/verification.md`; `RGROUPS_REWRITE=1` regenerates its table.
 
 use rgroups_core::Duration;
@@ -12,6 +12,7 @@ use rgroups_sim::history::{EventKind, Phase};
 use rgroups_sim::oracle;
 use rgroups_sim::oracle::Conditions;
 use rgroups_system_tests::verification_page;
+use rgroups_test_support::is_full_size;
 use std::fmt::Write as _;
 
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -188,7 +189,7 @@ fn run(case: &Case, udp: bool, seed: u64) -> Outcome {
 
 /// Returns whether all cases run, which is needed to generate the page.
 fn whole_matrix() -> bool {
-    ["RGROUPS_REWRITE", "RGROUPS_WHOLE_MATRIX"].iter().any(|v| std::env::var_os(v).is_some())
+    is_full_size() || std::env::var_os("RGROUPS_REWRITE").is_some()
 }
 
 /// Returns the step between the cases that run. A step of 11 cycles through all kinds of case.

@@ -8,20 +8,21 @@ mod jgroups_perf;
 mod migration;
 
 use crate::peer::Peer;
+use rgroups_test_support::CHILD_ENV;
 use std::process::Command;
-
-/// The variable with the name of the example and its arguments, one per line.
-const EXAMPLE_ENV: &str = "RGROUPS_TEST_EXAMPLE";
 
 pub(crate) fn start(name: &str, example_and_args: &[&str]) -> Peer {
     let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
-    rust.args(["--exact", "member_process", "--ignored", "--nocapture", "--quiet"]);
-    rust.env(EXAMPLE_ENV, example_and_args.join("\n"));
+    rust.args(["--exact", "examples::example_process", "--ignored", "--nocapture", "--quiet"]);
+    rust.env(CHILD_ENV, example_and_args.join("\n"));
     Peer::start(name, rust)
 }
 
-pub(crate) fn run_if_requested() {
-    let Ok(words) = std::env::var(EXAMPLE_ENV) else { return };
+/// Runs the example that [`CHILD_ENV`] names in its first line. The other lines are its arguments.
+#[test]
+#[ignore = "entry point of child processes"]
+fn example_process() {
+    let Ok(words) = std::env::var(CHILD_ENV) else { return };
     let words: Vec<String> = words.lines().map(str::to_owned).collect();
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let result = match words[0].as_str() {

@@ -54,6 +54,5 @@ const RGROUPS: Program = Program { path: env!("CARGO_BIN_EXE_rgroups-under-test"
 #[test]
 #[ignore = "entry point of child processes"]
 fn member_process() {
-    examples::run_if_requested();
     member::run_if_requested();
 }

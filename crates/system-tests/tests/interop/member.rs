@@ -29,16 +29,13 @@ use crate::partition_filter::PartitionFilter;
 use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::faults::DiscardConfig;
+use rgroups_test_support::CHILD_ENV;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
-
-/// The environment variable with the member's arguments: configuration file, cluster, name,
-/// multicast port or hosts, and settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
-pub(crate) const MEMBER_ENV: &str = "RGROUPS_INTEROP_MEMBER";
 
 /// Payloads shorter than this are printed. Longer ones start with a sequence number and are
 /// checked.
@@ -97,9 +94,12 @@ struct Member {
     partition_filter: PartitionFilter,
 }
 
-/// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
+/// Runs the member and exits the process if `CHILD_ENV` is set. Otherwise returns immediately.
+///
+/// The variable holds the member's arguments: configuration file, cluster, name,
+/// multicast port or hosts, and settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
 pub(crate) fn run_if_requested() {
-    let Ok(args) = std::env::var(MEMBER_ENV) else { return };
+    let Ok(args) = std::env::var(CHILD_ENV) else { return };
     tracing_subscriber::fmt()
         .with_max_level(tracing::Level::WARN)
         .with_writer(std::io::stderr)

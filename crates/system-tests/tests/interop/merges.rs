@@ -2,12 +2,13 @@
 //! while all members send.
 //!
 //! ```text
-//! RGROUPS_MERGES=20 cargo test -p rgroups-system-tests --test interop merges -- --ignored
+//! RGROUPS_FULL_SIZE=1 cargo test -p rgroups-system-tests --test interop merges -- --ignored
 //! ```
 
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};
 use crate::test_group::TestGroup;
+use rgroups_test_support::is_full_size;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -48,8 +49,7 @@ fn merges_of_halves_over_udp() {
 }
 
 fn run(stack: &'static str) {
-    let rounds = std::env::var("RGROUPS_MERGES").ok();
-    let rounds: usize = rounds.map_or(2, |r| r.parse().expect("RGROUPS_MERGES is a number"));
+    let rounds: usize = if is_full_size() { 20 } else { 2 };
     let mut table = Report::new(&format!("merges-{stack}"));
     table.line(&format!(
         "{stack}.xml, FD_ALL3 timeout 3 s, MERGE3 1 to 3 s. Two halves, each with a Java and a \

@@ -2,7 +2,7 @@
 //! every five seconds.
 //!
 //! ```text
-//! RGROUPS_SOAK=20m cargo test -p rgroups-system-tests --test interop soak -- --ignored
+//! RGROUPS_DURATION=5m cargo test -p rgroups-system-tests --test interop soak_over_tcp -- --ignored
 //! ```
 //!
 //! `RGROUPS_SOAK_CONTROL=1` uses only Java members, to identify warnings that rgroups does not
@@ -12,6 +12,7 @@ use crate::matrix::{compare_streams, named};
 use crate::peer::{Peer, TIMEOUT};
 use crate::report::{Report, versions, warnings};
 use crate::test_group::TestGroup;
+use rgroups_test_support::duration_or;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -33,24 +34,18 @@ const CONTROL_CHANGE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time before memory is sampled, to let the JIT compile and pools fill.
 const WARM_UP: Duration = Duration::from_secs(60);
 
-/// Runs half of the time over TCP and half over UDP, unless `RGROUPS_SOAK_STACK` selects one.
+const DEFAULT_DURATION: Duration = Duration::from_secs(600);
+
 #[test]
-#[ignore = "needs JGroups and RGROUPS_SOAK"]
-fn soak() {
-    let requested = std::env::var("RGROUPS_SOAK").expect("RGROUPS_SOAK");
-    let (digits, unit) = requested.split_at(requested.len() - 1);
-    let seconds = match (digits.parse::<u64>(), unit) {
-        (Ok(n), "m") => n * 60,
-        (Ok(n), "s") => n,
-        _ => panic!("RGROUPS_SOAK={requested}: expected a duration such as 20m or 90s"),
-    };
-    let one = std::env::var("RGROUPS_SOAK_STACK").ok();
-    let stacks: Vec<&str> =
-        ["tcp", "udp"].into_iter().filter(|s| one.as_deref().is_none_or(|o| o == *s)).collect();
-    for stack in &stacks {
-        let world = TestGroup::new(stack);
-        run(&world, Duration::from_secs(seconds) / stacks.len() as u32);
-    }
+#[ignore = "needs JGroups and time"]
+fn soak_over_tcp() {
+    run(&TestGroup::new("tcp"), duration_or(DEFAULT_DURATION));
+}
+
+#[test]
+#[ignore = "needs JGroups and time"]
+fn soak_over_udp() {
+    run(&TestGroup::new("udp"), duration_or(DEFAULT_DURATION));
 }
 
 fn run(world: &TestGroup, time: Duration) {

@@ -5,6 +5,7 @@
 
 use crate::RGROUPS;
 use crate::peer::Peer;
+use rgroups_test_support::CHILD_ENV;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
@@ -298,7 +299,7 @@ impl TestGroup {
         words.extend(settings.iter().map(|s| (*s).to_owned()));
         let mut rust = Command::new(std::env::current_exe().expect("the path of the test binary"));
         rust.args(["--exact", "member_process", "--ignored", "--nocapture"]);
-        rust.env(crate::member::MEMBER_ENV, words.join(" "));
+        rust.env(CHILD_ENV, words.join(" "));
         Peer::start(name, rust)
     }
 }

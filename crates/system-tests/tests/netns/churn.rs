@@ -1,6 +1,5 @@
 //! Thousands of short-lived members must leave nothing behind in the long-lived ones.
 
-use crate::RGROUPS;
 use crate::group::{GROUP_FORMATION_TIMEOUT, Testbed, exchange_messages};
 use crate::members::{self, three_members};
 use rgroups_test_support::{Proc, TIMEOUT, names};
@@ -47,20 +46,15 @@ fn short_lived_members_leave_nothing_behind_over_udp() {
 
 fn assert_no_growth(transport: &'static str) {
     let world = Testbed::new(transport);
-    let file =
-        format!("{}/churn-{}-{transport}.key", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    assert_eq!(RGROUPS.run(&["keygen", &file]).code, Some(0));
-    let key = format!("--key-file={file}");
-    let mut group = three_members(&world, &[&key]);
+    let mut group = three_members(&world, &[]);
 
-    churn(&world, 0..100, &key);
+    churn(&world, 0..100);
     let before = measure(&world, &group);
-    churn(&world, 100..2_000, &key);
+    churn(&world, 100..2_000);
     let after = measure(&world, &group);
 
     println!("usage of each member: {before:?} before, {after:?} after");
     exchange_messages(&mut group, "still a group");
-    std::fs::remove_file(file).expect("removed");
     for (before, after) in before.iter().zip(&after) {
         assert!(after.descriptors * 10 <= before.descriptors * 12, "descriptors grew");
         assert!(after.bytes_sent * 10 <= before.bytes_sent * 12, "idle traffic grew");
@@ -69,14 +63,14 @@ fn assert_no_growth(transport: &'static str) {
 }
 
 /// Runs the short-lived members with these numbers on host 4.
-fn churn(world: &Testbed, numbers: Range<usize>, key: &str) {
+fn churn(world: &Testbed, numbers: Range<usize>) {
     let began = Instant::now();
     let visit = |number: usize| {
         assert!(began.elapsed() < MAX_CHURN_TIME, "only {number} members have joined");
         // Each has its own address, as a pod has. FD_SOCK2 uses the port that is 100 higher.
         let port = 10_000 + number / 20 * 200 + number % 20 * 5;
         let port = format!("-D{}.bind_port={port}", world.transport.to_uppercase());
-        let mut member = members::start(world, 4, &["chat", "demo"], &[key, &port]);
+        let mut member = members::start(world, 4, &["chat", "demo"], &[&port]);
         member.find(GROUP_FORMATION_TIMEOUT, |v| v["type"] == "view" && names(v).contains(&"A"));
         member.write("hello");
         if number.is_multiple_of(KILL_EVERY) {

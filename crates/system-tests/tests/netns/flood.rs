@@ -1,13 +1,12 @@
 //! A host without credentials floods every port of a secured group with idle connections,
-//! handshakes, replays and garbage. `RGROUPS_NETNS_FLOOD` sets the duration (default 20 s).
+//! handshakes, replays and garbage. `RGROUPS_DURATION` sets the duration (default 20 s).
 
-use crate::RGROUPS;
 use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES, Testbed};
 use crate::members::{self, form_group};
 use rgroups_core::protocols::transport::TcpConfig;
 use rgroups_security::stream::{Side, TlsContext};
 use rgroups_security::{ClusterKey, Keyring, Service};
-use rgroups_test_support::{Proc, names};
+use rgroups_test_support::{Proc, duration_or, names};
 use rgroups_wire::tcp::Handshake;
 use rgroups_wire::{Encode, ProtId, Version};
 use socket2::{Domain, Socket, Type};
@@ -52,15 +51,17 @@ fn flood_does_not_disturb_certificates() {
     // The attacker sends only the ClientHello, which does not depend on the certificate.
     let config = TcpConfig { tls_keystore_path: Some(file.into()), ..TcpConfig::default() };
     let tls = TlsContext::with_certificates(&config).expect("a valid keystore");
-    flood("tcp", &["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore], &tls);
+    flood(
+        &Testbed::without_key("tcp"),
+        &["-DTCP.tls.enabled=true", "-DTCP.tls.client_auth=NEED", &keystore],
+        &tls,
+    );
 }
 
 fn flood_keyed_group(transport: &'static str) {
-    let file = temporary_path(&format!("{transport}.key"));
-    assert_eq!(RGROUPS.run(&["keygen", &file]).code, Some(0));
     let wrong_key = TlsContext::with_keyring(&Keyring::new(ClusterKey::from_bytes([1; 32])));
     let port = format!("-D{}.bind_port={TRANSPORT_PORT}", transport.to_uppercase());
-    flood(transport, &["--key-file", &file, &port], &wrong_key);
+    flood(&Testbed::new(transport), &[&port], &wrong_key);
 }
 
 fn temporary_path(name: &str) -> String {
@@ -68,16 +69,15 @@ fn temporary_path(name: &str) -> String {
 }
 
 /// Floods three voters, while host 4 holds a lock and joins repeatedly.
-fn flood(transport: &'static str, options: &[&str], attacker_tls: &TlsContext) {
-    let duration = std::env::var("RGROUPS_NETNS_FLOOD").unwrap_or_else(|_| "20s".to_owned());
-    let duration = humantime::parse_duration(&duration).expect("a duration");
-    let world = Testbed::new(transport);
+fn flood(world: &Testbed, options: &[&str], attacker_tls: &TlsContext) {
+    let duration = duration_or(Duration::from_secs(20));
+    let transport = world.transport;
     let recorder = world.on_host(ATTACKER, || join_multicast_group().expect("a socket"));
-    let start = |host, command: &[&str]| members::start(&world, host, command, options);
+    let start = |host, command: &[&str]| members::start(world, host, command, options);
     let mut voters = form_group(3, |host| start(host, &["node", "demo", "--voters", "3"]));
     let script = ["--", "sh", "-c", r#"echo '{"held": true}'; read line"#];
     let mut holder =
-        members::start(&world, 4, &["lock", "run", "demo", "l"], &[options, &script].concat());
+        members::start(world, 4, &["lock", "run", "demo", "l"], &[options, &script].concat());
     holder.find(GROUP_FORMATION_TIMEOUT, |v| v["held"] == true);
     let before: Vec<u64> = voters.iter().map(resident_kb).collect();
 

@@ -2,8 +2,9 @@
 
 use crate::RGROUPS;
 use derive_more::{Deref, DerefMut};
-use rgroups_test_support::{Proc, Topology, names};
+use rgroups_test_support::{CHILD_ENV, Proc, Topology, names};
 use serde_json::Value;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Timeout for a group to form on a busy machine.
@@ -31,16 +32,37 @@ pub(crate) struct Testbed {
     topology: Topology,
     /// `udp` or `tcp`.
     pub(crate) transport: &'static str,
+    /// The cluster key of all members, which is deleted on drop.
+    pub(crate) key_file: Option<String>,
 }
 
 impl Testbed {
+    /// Creates hosts whose members share a new cluster key.
     pub(crate) fn new(transport: &'static str) -> Testbed {
-        Testbed { topology: Topology::create(), transport }
+        let topology = Topology::create();
+        let file = format!("{}/{}.key", env!("CARGO_TARGET_TMPDIR"), topology.namespace(1));
+        assert_eq!(RGROUPS.run(&["keygen", &file]).code, Some(0));
+        Testbed { topology, transport, key_file: Some(file) }
+    }
+
+    /// Creates hosts whose members have no cluster key.
+    pub(crate) fn without_key(transport: &'static str) -> Testbed {
+        Testbed { topology: Topology::create(), transport, key_file: None }
+    }
+
+    /// Returns a command that runs its arguments on a host, with the key in its environment.
+    fn member_command(&self, host: usize) -> Command {
+        let mut command = self.command(host);
+        match &self.key_file {
+            Some(file) => command.env("RGROUPS_KEY_FILE", file),
+            None => command.env_remove("RGROUPS_KEY_FILE"),
+        };
+        command
     }
 
     /// Starts an `rgroups` command on a host.
     pub(crate) fn start(&self, host: usize, command: &[&str]) -> Proc {
-        let mut ip = self.command(host);
+        let mut ip = self.member_command(host);
         ip.args([RGROUPS.path, "--json"]).args(command);
         Proc::start_command(ip)
     }
@@ -56,9 +78,9 @@ impl Testbed {
             words.push("TCPPING.port_range=0".into());
             words.push(format!("TCPPING.initial_hosts={}", hosts.join(",")));
         }
-        let mut ip = self.command(host);
+        let mut ip = self.member_command(host);
         ip.arg(std::env::current_exe().expect("the path of the test binary"));
-        ip.env(crate::load_generator::MEMBER_ENV, words.join(" "));
+        ip.env(CHILD_ENV, words.join(" "));
         Proc::start_command(ip)
     }
 
@@ -121,6 +143,14 @@ impl Testbed {
                 return responses.iter().map(value).sum();
             }
             assert!(Instant::now() < end, "expected {members} responses: {ended:?}");
+        }
+    }
+}
+
+impl Drop for Testbed {
+    fn drop(&mut self) {
+        if let Some(file) = &self.key_file {
+            let _ = std::fs::remove_file(file);
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Hosts that have several interfaces, change their address or pause.
 
-use crate::RGROUPS;
 use crate::group::{NAMES, SETTINGS, Testbed, exchange_messages};
 use crate::members::{self, await_warning, form_group, three_members};
 use rgroups_test_support::{Proc, TIMEOUT, names};
@@ -121,17 +120,13 @@ fn bind_address_that_discovery_does_not_list_is_named() {
 
 fn doctor_names_a_path_that_stalls_tls_handshakes() {
     let world = Testbed::new("tcp");
-    let file = format!("{}/mtu-{}.key", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    assert_eq!(RGROUPS.run(&["keygen", &file]).code, Some(0));
-    let key = format!("--key-file={file}");
     let start = |host, command: &[&str]| start_with_records(&world, host, "10.77.0.1", command);
-    let _group = form_group(1, |host| start(host, &["chat", "demo", "-n", "A", &key]));
+    let _group = form_group(1, |host| start(host, &["chat", "demo", "-n", "A"]));
     let names_the_path = |cluster| {
-        let doctor = start(2, &["doctor", "--cluster", cluster, &key]).wait(TIMEOUT);
+        let doctor = start(2, &["doctor", "--cluster", cluster]).wait(TIMEOUT);
         doctor.stdout.concat().contains("drops large packets, so")
     };
     assert!(!names_the_path("other"));
     world.drop_incoming(1, "meta length > 1000");
     assert!(names_the_path("demo"));
-    std::fs::remove_file(file).expect("removed");
 }

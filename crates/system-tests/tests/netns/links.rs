@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 crate::tests![
     members_on_separate_addresses_exchange_messages,
+    insecure_members_exchange_messages_without_a_key,
     address_is_reused_immediately_after_a_kill,
     slow_link_throttles_the_sender_without_loss,
     large_messages_cross_a_small_mtu_over_tcp,
@@ -18,6 +19,14 @@ fn members_on_separate_addresses_exchange_messages() {
     for transport in TRANSPORTS {
         let world = Testbed::new(transport);
         let mut all = world.start_five_members(&[]);
+        exchange_messages(&mut all, "hello");
+    }
+}
+
+fn insecure_members_exchange_messages_without_a_key() {
+    for transport in TRANSPORTS {
+        let world = Testbed::without_key(transport);
+        let mut all = world.start_five_members(&["--insecure"]);
         exchange_messages(&mut all, "hello");
     }
 }

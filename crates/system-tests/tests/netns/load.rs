@@ -5,7 +5,7 @@
 //! duplicates).
 
 use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES, Testbed};
-use rgroups_test_support::{Proc, names};
+use rgroups_test_support::{Proc, is_full_size, names};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 crate::tests![all_members_are_restarted_one_by_one_under_load];
 
 /// Returns the minimum total rate in messages per second. The default is low because debug builds
-/// share a busy machine; `RGROUPS_NETNS_RATE` raises it for a full run.
+/// share a busy machine; the full size is meant for a release build.
 fn rate() -> u64 {
-    let requested = std::env::var("RGROUPS_NETNS_RATE").ok();
-    requested.map_or(500, |r| r.parse().expect("RGROUPS_NETNS_RATE is a number"))
+    if is_full_size() { 10_000 } else { 500 }
 }
 
 /// A running or departed member, with its send and receive statistics.

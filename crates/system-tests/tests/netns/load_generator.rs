@@ -4,16 +4,13 @@
 //! The process is this test binary, started again with its arguments in an environment variable.
 
 use rgroups::{Address, Channel, Config, Event, Events, Message};
+use rgroups_test_support::CHILD_ENV;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
-
-/// The environment variable with the member's arguments: transport, name, messages per second, and
-/// settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
-pub(crate) const MEMBER_ENV: &str = "RGROUPS_NETNS_MEMBER";
 
 /// The size of a message in bytes.
 const SIZE: usize = 100;
@@ -32,9 +29,12 @@ struct SenderStats {
 
 type SharedStats = Arc<Mutex<BTreeMap<Address, (String, SenderStats)>>>;
 
-/// Runs the member and exits the process if `MEMBER_ENV` is set. Otherwise returns immediately.
+/// Runs the member and exits the process if `CHILD_ENV` is set. Otherwise returns immediately.
+///
+/// The variable holds the member's arguments: transport, name, messages per second, and
+/// settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
 pub(crate) fn run_if_requested() {
-    let Ok(args) = std::env::var(MEMBER_ENV) else { return };
+    let Ok(args) = std::env::var(CHILD_ENV) else { return };
     tracing_subscriber::fmt()
         .with_max_level(tracing::Level::WARN)
         .with_writer(std::io::stderr)

@@ -1,5 +1,6 @@
 //! Tests with each member in its own network namespace, on two linked bridges. The tests cut,
-//! blackhole and throttle the links, and add packet loss, firewalls and NAT.
+//! blackhole and throttle the links, and add packet loss, firewalls and NAT. Members have a cluster
+//! key, unless a test is about certificates or the absence of a key.
 //!
 //! The tests run only with `--ignored`. They need root, iproute2 (`ip`, `ss` and `tc`), nftables,
 //! dnsmasq, and a kernel with namespaces, bridges and tbf. They run one at a time because they

@@ -1,20 +1,18 @@
 //! Five keyed nodes, three of them voters, under 0.1 % packet loss and rolling restarts, while
-//! three library members use every service and check the results. `RGROUPS_NETNS_SOAK` sets
+//! three library members use every service and check the results. `RGROUPS_DURATION` sets
 //! the duration (default 1 min).
 //!
 //! Node E keeps running after its second restart, so that a leak would show. Its bounded log of
 //! updates takes about ten minutes to fill, so memory is sampled only after a third of the time.
 
-use crate::RGROUPS;
-use crate::group::NAMES;
-use crate::group::Testbed;
+use crate::group::{NAMES, Testbed};
 use crate::members;
 use rgroups::rpc::Method;
 use rgroups::security::Keyring;
 use rgroups::topic::Item;
 use rgroups::{Channel, Config};
 use rgroups_test_support::http::{await_response, get, get_json};
-use rgroups_test_support::{Proc, TIMEOUT};
+use rgroups_test_support::{Proc, TIMEOUT, duration_or};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -180,17 +178,14 @@ fn assert_flat(name: &str, samples: &[[u64; 2]]) {
 }
 
 fn services_survive_rolling_restarts_without_leaks() {
-    let duration = std::env::var("RGROUPS_NETNS_SOAK").unwrap_or_else(|_| "1m".to_owned());
-    let duration = humantime::parse_duration(&duration).expect("a duration");
+    let duration = duration_or(Duration::from_secs(60));
     let world = Testbed::new("udp");
     (1..=5).for_each(|host| world.drop_incoming(host, "numgen random mod 1000 0"));
-    let key = std::env::temp_dir().join(format!("rgroups-{}-soak.key", std::process::id()));
-    let key = key.to_str().expect("UTF-8");
-    assert_eq!(RGROUPS.run(&["keygen", key]).code, Some(0));
+    let key = world.key_file.as_deref().expect("the members have a key");
     let url = |host: usize, path: &str| format!("http://10.77.0.{host}:7880/{path}");
     let await_ready = |host| world.on_host(host, || await_response(&url(host, "readyz"), 200, ""));
     let start_node = |host| {
-        let options = ["--voters=3", "--http=0.0.0.0:7880", "--key-file", key];
+        let options = ["--voters=3", "--http=0.0.0.0:7880"];
         let mut node = members::start(&world, host, &["node", "soak"], &options);
         node.find(TIMEOUT, |v| v["type"] == "ready");
         node
@@ -203,7 +198,7 @@ fn services_survive_rolling_restarts_without_leaks() {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
-        let builder = Channel::builder(Config::udp().insecure())
+        let builder = Channel::builder(Config::udp())
             .name(format!("client{host}"))
             .metadata("client", "")
             .bind_addr([10, 77, 0, host as u8].into())
@@ -268,7 +263,6 @@ fn services_survive_rolling_restarts_without_leaks() {
     for (_, client) in &clients {
         assert_eq!(client.store_status().map(|status| status.state_losses), Some(0));
     }
-    std::fs::remove_file(key).expect("removed");
     assert_flat("node E", &node_samples);
     assert_flat("clients", &client_samples);
 }

@@ -2,14 +2,14 @@
 //! paused member, and over connections that break. Each process's peak memory is printed
 //! (`--nocapture`) and must stay within the bound that the configuration implies.
 //!
-//! By default the tests send 2 MB with reduced credit. `RGROUPS_FLOW_MB=60` sends 60 MB with the
+//! By default the tests send 2 MB with reduced credit. `RGROUPS_FULL_SIZE=1` sends 60 MB with the
 //! presets' credit, which shows that memory does not depend on the amount sent.
 //!
 //! Ids such as S0-1 refer to docs/reference/verification.md.
 
 use crate::RGROUPS;
 use rgroups::{Channel, Config, Event, Message, block_on};
-use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, names};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, is_full_size, names};
 use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -33,17 +33,13 @@ struct Load {
 
 impl Load {
     fn new(net: &Net) -> Self {
-        let requested = std::env::var("RGROUPS_FLOW_MB").ok();
-        match requested.map(|mb| mb.parse::<u64>().expect("RGROUPS_FLOW_MB is a number")) {
-            Some(mb) => {
-                let credits = if net.transport == "udp" { 4 * MB } else { 2 * MB };
-                Load { bytes: mb * MB, credits, settings: Vec::new() }
-            }
-            None => {
-                let credits = MB / 5;
-                let of = |p: &str| format!("-D{p}.max_credits={credits}");
-                Load { bytes: 2 * MB, credits, settings: ["MFC", "UFC"].map(of).into() }
-            }
+        if is_full_size() {
+            let credits = if net.transport == "udp" { 4 * MB } else { 2 * MB };
+            Load { bytes: 60 * MB, credits, settings: Vec::new() }
+        } else {
+            let credits = MB / 5;
+            let of = |p: &str| format!("-D{p}.max_credits={credits}");
+            Load { bytes: 2 * MB, credits, settings: ["MFC", "UFC"].map(of).into() }
         }
     }
 
@@ -213,8 +209,7 @@ fn tcp_paused_member_blocks_only_sends_beyond_credit() {
 /// The connection between A and B breaks fifty times during a stream of multicasts (S0-20).
 #[test]
 fn tcp_connections_that_break_lose_nothing() {
-    let full = std::env::var_os("RGROUPS_FLOW_MB").is_some();
-    let messages: u32 = if full { 10_000 } else { 1_000 };
+    let messages: u32 = if is_full_size() { 10_000 } else { 1_000 };
     let address_of = |l: &TcpListener| l.local_addr().expect("bound");
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let addresses: [SocketAddr; 2] = [address_of(&listeners[0]), address_of(&listeners[1])];

@@ -1,7 +1,7 @@
 //! CPU usage of three idle members.
 
 use crate::RGROUPS;
-use rgroups_test_support::{Net, Proc, TIMEOUT};
+use rgroups_test_support::{Net, Proc, TIMEOUT, duration_or};
 use std::time::{Duration, Instant};
 
 /// Maximum fraction of one core for each member.
@@ -16,10 +16,9 @@ fn ticks(p: &Proc) -> Option<u64> {
 }
 
 /// Measures for 20 s by default, in which `MAX_CPU_SHARE` allows a member four clock ticks (40 ms)
-/// of CPU time. `RGROUPS_IDLE_SECONDS` sets the duration.
+/// of CPU time. `RGROUPS_DURATION` sets the duration.
 fn idle_members_sleep(net: &Net) {
-    let seconds = std::env::var("RGROUPS_IDLE_SECONDS").ok().and_then(|s| s.parse().ok());
-    let duration = Duration::from_secs(seconds.unwrap_or(20));
+    let duration = duration_or(Duration::from_secs(20));
     let mut members: Vec<Proc> =
         ["A", "B", "C"].iter().map(|name| net.start("chat", name, &[])).collect();
     for m in &mut members {

@@ -1,11 +1,10 @@
 //! Transfers a large state between processes, to test memory usage and the loss of the provider
-//! during the transfer. The default size is 100 MB; `RGROUPS_STATE_BYTES=2000000000` is the full
-//! size.
+//! during the transfer. The default size is 100 MB; `RGROUPS_FULL_SIZE=1` selects 2 GB.
 
 #![cfg(target_os = "linux")]
 
 use crate::RGROUPS;
-use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, is_full_size};
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -20,8 +19,7 @@ const MAX_MEMORY_GROWTH: u64 = 64_000_000;
 const BUFFERED: u64 = 2_000_000;
 
 fn size() -> u64 {
-    let set = std::env::var("RGROUPS_STATE_BYTES").ok();
-    set.map_or(100_000_000, |n| n.parse().expect("a number of bytes"))
+    if is_full_size() { 2_000_000_000 } else { 100_000_000 }
 }
 
 /// Returns a transfer timeout that allows for a busy machine.

@@ -10,7 +10,7 @@
 //!
 //! One test checks that `docs/reference/verification.md` matches the catalogue; with
 //! `RGROUPS_REWRITE=1` it regenerates the page. Tests that need many seeds or large amounts of data
-//! run at a reduced size ([`workload_size`]). `RGROUPS_REQUIREMENTS=whole` selects the full size and
+//! run at a reduced size ([`workload_size`]). `RGROUPS_FULL_SIZE=1` selects the full size and
 //! prints the amounts and run times.
 
 mod ack_levels;
@@ -27,6 +27,7 @@ mod tail_repair;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use rgroups_system_tests::catalogue;
+use rgroups_test_support::is_full_size;
 use std::cell::RefCell;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
@@ -61,11 +62,6 @@ pub(crate) fn workload_size(usual: u64, full_size: u64, unit: &str) -> u64 {
     let n = if is_full_size() { full_size } else { usual };
     AMOUNTS.with_borrow_mut(|all| all.push(format!("{} {unit}", table::grouped(n))));
     n
-}
-
-/// Returns whether the tests run at the full size that the requirements specify.
-fn is_full_size() -> bool {
-    std::env::var("RGROUPS_REQUIREMENTS").is_ok_and(|value| value == "whole")
 }
 
 /// Returns the tests of all modules.

@@ -2,10 +2,10 @@
 //! loopback interface, and four of them issue RPCs continuously.
 //!
 //! ```sh
-//! RGROUPS_LOAD=60 cargo test --release -p rgroups --test rpc_load -- --nocapture
+//! RGROUPS_DURATION=1m cargo test --release -p rgroups-system-tests --test rpc_load -- --nocapture
 //! ```
 //!
-//! `RGROUPS_LOAD` is the duration in seconds (default 4). Every RPC must complete by its deadline
+//! `RGROUPS_DURATION` sets the duration (default 4 s). Every RPC must complete by its deadline
 //! with one result per member, and every result must be accurate:
 //!
 //! - A member that responded has executed the request.
@@ -17,6 +17,7 @@
 
 use rgroups::rpc::{CallError, CallOptions, Caller, Method, Responses, RpcError, Targets};
 use rgroups::{Address, Channel, ChannelBuilder, Config, block_on};
+use rgroups_test_support::{CHILD_ENV, duration_or};
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -202,16 +203,16 @@ impl Observations {
 #[test]
 #[ignore = "entry point of child processes"]
 fn load_member() {
-    let Ok(name) = std::env::var("RGROUPS_LOAD_MEMBER") else { return };
-    let port = std::env::var("RGROUPS_LOAD_PORT").expect("the port of the first member");
+    let Ok(arguments) = std::env::var(CHILD_ENV) else { return };
+    let (name, port) = arguments.split_once(' ').expect("a name and the port of the first member");
     let first: SocketAddr = format!("127.0.0.1:{port}").parse().expect("an address");
     let config = Config::tcp([first.into()])
         .set("TCP", "bind_addr", "127.0.0.1")
-        .and_then(|c| c.set("TCP", "bind_port", &port))
+        .and_then(|c| c.set("TCP", "bind_port", port))
         .and_then(|c| c.set("TCP", "port_range", "20"))
         .and_then(|c| c.set("TCPPING", "port_range", "20"))
         .expect("valid");
-    let builder = serve(Channel::builder(config).name(name.as_str()));
+    let builder = serve(Channel::builder(config).name(name));
     let channel = block_on(builder.join("load")).expect("joins");
     println!("joined");
     let mut commands = std::io::stdin().lock().lines();
@@ -255,7 +256,7 @@ impl Process {
     fn start(name: &str, port: u16) -> Process {
         let mut child = Command::new(std::env::current_exe().expect("this test"))
             .args(["--exact", "load_member", "--ignored", "--nocapture"])
-            .envs([("RGROUPS_LOAD_MEMBER", name), ("RGROUPS_LOAD_PORT", &port.to_string())])
+            .env(CHILD_ENV, format!("{name} {port}"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -319,7 +320,7 @@ fn watchdog(all: &[Process], within: Duration) -> Arc<AtomicBool> {
 
 #[test]
 fn rpcs_meet_deadlines_and_report_accurately_under_load() {
-    let seconds: f64 = std::env::var("RGROUPS_LOAD").map_or(4.0, |s| s.parse().expect("seconds"));
+    let seconds = duration_or(Duration::from_secs(4)).as_secs_f64();
     let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port");
     let mut all: Vec<Process> = Vec::new();
     for name in NAMES {
