@@ -21,6 +21,8 @@ const MAX_IP_PACKET: usize = 65_535;
 const IP_HEADER: usize = 20;
 const UDP_HEADER: usize = 8;
 const ETHERNET_HEADER: usize = 14;
+/// The queue of the switch port towards a host that has a [rate](Network::set_host_rate), in bytes.
+const HOST_PORT_QUEUE: u64 = 256 * 1024;
 
 /// The properties of the one-way path between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -107,12 +109,27 @@ pub struct Network {
     /// The time at which each bandwidth-limited link finishes its queued transmissions.
     /// A switch port has no sender in its key.
     busy_until: BTreeMap<(Option<Host>, Host), Time>,
+    /// The hosts whose connection to the switch has a limited rate.
+    uplinks: BTreeMap<Host, Uplink>,
     /// Size in bytes of the largest datagram sent.
     largest: usize,
     /// The number of IP packets that a full queue or the path MTU has dropped.
     path_drops: u64,
     /// The message counts by kind, if counting has been started.
     message_counter: Option<MessageCounter>,
+}
+
+/// The link from a host to the switch, which all of the host's outgoing traffic shares.
+#[derive(Debug)]
+struct Uplink {
+    /// The rate in bytes per second.
+    rate: u64,
+    busy_until: Time,
+}
+
+/// Returns the time that `length` bytes take at `rate` bytes per second.
+fn transmission_time(length: usize, rate: u64) -> Duration {
+    Duration::from_nanos(length as u64 * 1_000_000_000 / rate.max(1))
 }
 
 impl Network {
@@ -127,6 +144,7 @@ impl Network {
             blocked_links: BTreeSet::new(),
             rules: Vec::new(),
             busy_until: BTreeMap::new(),
+            uplinks: BTreeMap::new(),
             largest: 0,
             path_drops: 0,
             message_counter: None,
@@ -136,7 +154,47 @@ impl Network {
     /// Returns the link from `from` to `to`.
     #[must_use]
     pub fn link(&self, from: Host, to: Host) -> Link {
-        self.links.get(&(from, to)).copied().unwrap_or(self.default_link)
+        let mut link = self.links.get(&(from, to)).copied().unwrap_or(self.default_link);
+        if let Some(uplink) = self.uplinks.get(&to)
+            && from != to
+        {
+            link.bandwidth = Some(uplink.rate);
+            link.queue = Some(HOST_PORT_QUEUE);
+        }
+        link
+    }
+
+    /// Connects `host` to the switch at `rate` bytes per second in each direction. `None` removes the
+    /// limit. The sender of a datagram must then wait for its [departure](Network::departure).
+    pub fn set_host_rate(&mut self, host: Host, rate: Option<u64>) {
+        let previous = self.uplinks.remove(&host);
+        if let Some(rate) = rate {
+            let busy_until = previous.map_or(Time::ZERO, |uplink| uplink.busy_until);
+            self.uplinks.insert(host, Uplink { rate, busy_until });
+        }
+    }
+
+    /// Queues a datagram of `length` bytes on the link from `host` to the switch, and returns the time
+    /// at which it has left the host. A multicast crosses that link once.
+    pub fn departure(&mut self, host: Host, length: usize, now: Time) -> Time {
+        let frames = self.default_link.ip_packets(length).map(|size| size + ETHERNET_HEADER);
+        self.uplink_end(host, frames.sum(), now)
+    }
+
+    fn uplink_end(&mut self, host: Host, length: usize, now: Time) -> Time {
+        let Some(uplink) = self.uplinks.get_mut(&host) else { return now };
+        uplink.busy_until = uplink.busy_until.max(now) + transmission_time(length, uplink.rate);
+        uplink.busy_until
+    }
+
+    /// Returns the time at which `length` bytes of a connection have crossed the links of both hosts.
+    /// They stream through both at once, so the busier link decides.
+    pub(crate) fn segment_end(&mut self, from: Host, to: Host, length: usize, now: Time) -> Time {
+        let end = self.transmission_end(from, to, length, now);
+        if from == to {
+            return end;
+        }
+        end.max(self.uplink_end(from, length, now))
     }
 
     /// Overrides the link from `from` to `to`.
@@ -295,7 +353,7 @@ impl Network {
         let Some(rate) = link.bandwidth else { return now };
         let key = (link.queue.is_none().then_some(from), to);
         let free = self.busy_until.get(&key).copied().unwrap_or(now).max(now);
-        let takes = Duration::from_nanos(length as u64 * 1_000_000_000 / rate.max(1));
+        let takes = transmission_time(length, rate);
         self.busy_until.insert(key, free + takes);
         free + takes
     }

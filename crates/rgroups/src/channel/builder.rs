@@ -456,13 +456,19 @@ impl ChannelBuilder {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_LIMIT {
             return Err(ConnectError::ClusterName(cluster.len()));
         }
-        let simulation = self.host.take().map(|host| (Arc::clone(&host), host.open_port()));
-        if simulation.is_some() {
-            let plan = self.config.plan_mut();
-            super::settings::use_network_of(plan, &StackPlan::udp());
-            plan.protocols.retain(|protocol| protocol.listener().is_none());
-        } else {
-            self.config.apply_environment()?;
+        match &self.host {
+            Some(host) if self.config.plan().find("TCP").is_some() => {
+                let preset = StackPlan::tcp(host.seeds());
+                super::settings::use_network_of(self.config.plan_mut(), &preset);
+                // The seeds are not on loopback, but no other process can reach them.
+                self.config = self.config.insecure();
+            }
+            Some(_) => {
+                let plan = self.config.plan_mut();
+                super::settings::use_network_of(plan, &StackPlan::udp());
+                plan.protocols.retain(|protocol| protocol.listener().is_none());
+            }
+            None => self.config.apply_environment()?,
         }
         self.config.check()?;
         for extension in &self.extensions {
@@ -471,6 +477,10 @@ impl ChannelBuilder {
         if kind == NodeKind::Observer {
             *self.config.plan_mut() = self.config.plan().for_observer();
         }
+        let simulation = self.host.take().map(|host| {
+            let port = host.open_port(self.config.plan());
+            (host, port)
+        });
         let (clock, tasks, random, net_plan) = match &simulation {
             Some((host, port)) => {
                 let (origin, wall_clock) = host.origin();

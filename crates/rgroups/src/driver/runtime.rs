@@ -29,7 +29,10 @@ pub(crate) trait SimulatedHost: Debug + Send + Sync {
     /// Returns the instant of [`Time::ZERO`] and its wall-clock time in microseconds since 1970.
     fn origin(&self) -> (tokio::time::Instant, u64);
     fn random(&self) -> u64;
-    fn open_port(&self) -> Arc<dyn SimulatedPort>;
+    /// Returns the addresses at which a TCP member searches for the others.
+    fn seeds(&self) -> Vec<std::net::SocketAddr>;
+    /// Binds the sockets that `plan` needs.
+    fn open_port(&self, plan: &rgroups_core::plan::StackPlan) -> Arc<dyn SimulatedPort>;
     /// Runs a task that pauses and crashes with the host.
     fn spawn(&self, task: Task);
     /// Returns the data directory at `path`.

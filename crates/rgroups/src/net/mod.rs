@@ -101,18 +101,20 @@ impl std::fmt::Display for SocketError {
     }
 }
 
-/// A member's socket on the simulated network of `rgroups::testing`.
+/// A member's sockets on the simulated network of `rgroups::testing`.
 #[cfg_attr(not(feature = "testing"), expect(dead_code))]
 pub(crate) trait SimulatedPort: std::fmt::Debug + Send + Sync {
-    fn address(&self) -> SocketAddr;
+    fn bound(&self) -> &Bound;
     /// Returns a waker that signals [`SimulatedPort::wakeup`].
     fn waker(&self) -> std::task::Waker;
-    /// Signals that the member has a new command or datagram.
+    /// Signals that the member has a new command or new input.
     fn wakeup(&self) -> &tokio::sync::Notify;
     fn next_arrival(&self) -> Option<rgroups_core::Time>;
-    /// Appends the datagrams that have arrived.
+    /// Appends the datagrams and connection events that have arrived.
     fn receive(&self, out: &mut Vec<RawEvent>);
     fn send(&self, to: DatagramDest, bytes: &bytes::Bytes);
+    /// Opens, writes to or closes a TCP connection.
+    fn apply_to_connection(&self, op: RawOp);
 }
 
 /// The datagram backend.
@@ -260,7 +262,7 @@ impl Net {
                 (Datagrams::None, at, plan.external, plan.local_ip)
             }
             TransportPlan::Simulated(port) => {
-                let at = port.address();
+                let at = port.bound().transport;
                 (
                     Datagrams::Simulated(Arc::clone(port)),
                     at,
@@ -291,7 +293,12 @@ impl Net {
             (owner, advertised)
         };
         let listeners = streams.layer_addresses().into_iter().map(advertise).collect();
-        let bound = Bound { transport, listeners, socket };
+        let bound = match &datagrams {
+            Datagrams::Simulated(port) => port.bound().clone(),
+            Datagrams::Udp(_) | Datagrams::Hub(_) | Datagrams::None => {
+                Bound { transport, listeners, socket }
+            }
+        };
         Ok(Net {
             events: Events::with_capacity(256),
             is_poll_incomplete: false,
@@ -512,6 +519,11 @@ impl Net {
     pub(crate) fn apply(&mut self, now: Time, mut op: RawOp) {
         if let (Some(sealer), RawOp::Datagram { to, bytes, .. }) = (&mut self.sealer, &mut op) {
             *bytes = sealer.seal(now, !matches!(to, DatagramDest::To(_)), std::mem::take(bytes));
+        }
+        if let Datagrams::Simulated(port) = &self.datagrams
+            && matches!(op, RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. })
+        {
+            return port.apply_to_connection(op);
         }
         match op {
             RawOp::Datagram { to: DatagramDest::To(peer), bytes, dont_fragment: true }

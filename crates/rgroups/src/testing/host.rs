@@ -1,18 +1,21 @@
 //! A simulated host, which runs members and application tasks, and can be paused or crashed.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
 use rgroups_core::Time;
+use rgroups_core::plan::StackPlan;
 use rgroups_sim::network as model;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::network::Network;
+use super::port::Port;
 use crate::driver::Member;
 use crate::driver::runtime::{Clock, SimulatedHost, Task, first};
 use crate::net::SimulatedPort;
@@ -46,10 +49,7 @@ struct State {
 
 impl Host {
     pub(super) fn new(network: Arc<Network>, name: &str) -> Self {
-        let mut state = network.lock();
-        let id = model::Host(state.hosts);
-        state.hosts += 1;
-        drop(state);
+        let id = network.lock().add_host();
         Self { network, runtime: Handle::current(), id, name: name.into(), state: Arc::default() }
     }
 
@@ -67,9 +67,23 @@ impl Host {
         self.builder_with(Config::udp())
     }
 
-    /// Like [`Host::builder`], with another stack. Its transport and discovery are replaced.
+    /// Like [`Host::builder`], with another stack.
+    ///
+    /// A stack with TCP, such as `Config::tcp([])`, runs over simulated TCP, and its seeds are the hosts
+    /// that the network has when the member joins. Any other stack runs over simulated UDP with multicast
+    /// discovery. In both cases, the preset's transport and discovery replace those of `config`.
     pub fn builder_with(&self, config: Config) -> ChannelBuilder {
         Channel::builder(config).name(&*self.name).simulated(Arc::new(self.clone()))
+    }
+
+    /// Sets the rate of this host's link, in bits per second in each direction. `None` removes the
+    /// limit. Default: the rate of [`TestNet::set_link_rate`](super::TestNet::set_link_rate).
+    ///
+    /// # Panics
+    /// Panics if the rate is below 8 bits per second.
+    pub fn set_link_rate(&self, bits_per_second: Option<u64>) {
+        let rate = bits_per_second.map(super::bytes_per_second);
+        self.network.lock().links.set_host_rate(self.id, rate);
     }
 
     /// Spawns a task on this host. Its output is `None` if the host crashes first. A panic in the task
@@ -105,7 +119,7 @@ impl Host {
     /// Its [data directories](ChannelBuilder::data_dir) keep what was synced. Later writes are lost or
     /// torn.
     pub fn crash(&self) {
-        self.network.close_ports(self.id);
+        self.network.lock().power_off(self.id);
         self.state.modify(|state| {
             state.crashes += 1;
             state.paused_until = None;
@@ -159,8 +173,12 @@ impl SimulatedHost for Host {
         self.network.lock().rng.next_u64()
     }
 
-    fn open_port(&self) -> Arc<dyn SimulatedPort> {
-        Arc::new(self.network.open_port(self.id))
+    fn seeds(&self) -> Vec<SocketAddr> {
+        self.network.lock().seeds()
+    }
+
+    fn open_port(&self, plan: &StackPlan) -> Arc<dyn SimulatedPort> {
+        Arc::new(Port::open(&self.network, self.id, plan))
     }
 
     fn spawn(&self, task: Task) {

@@ -32,8 +32,11 @@
 //! randomness, the iteration order of a `HashMap`, and `tokio::sync::watch` with several receivers.
 //!
 //! # Limits
-//! - Every stack runs over simulated UDP with multicast discovery, without FD_SOCK2. A crash is
-//!   therefore detected by heartbeats, like the failure of a host.
+//! - A member uses the transport settings and the discovery of the [UDP or TCP preset](Host::builder_with).
+//!   Over UDP it has no FD_SOCK2.
+//! - A TCP connection buffers 256 KiB in each direction. It has no congestion control and no TLS, so
+//!   members with different keys or certificates can connect. Over UDP, a cluster key works as usual.
+//! - Computation takes no virtual time.
 //! - Timers and packet delays are rounded up to whole milliseconds.
 //! - `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
 //!   sockets, and are not supported.
@@ -42,6 +45,7 @@
 mod disk;
 mod host;
 mod network;
+mod port;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -79,7 +83,9 @@ impl TestNet {
             "TestNet needs tokio's paused clock: use #[tokio::test(start_paused = true)] or \
              TestNet::run"
         );
-        Self(Arc::new(Network::new(seed, origin)))
+        let network = Arc::new(Network::new(seed, origin));
+        tokio::spawn(Arc::clone(&network).run());
+        Self(network)
     }
 
     /// Runs `test` with a new network on a runtime of its own, and returns its output.
@@ -152,16 +158,18 @@ impl TestNet {
     }
 
     /// Drops the packets from one host to another, in that direction only, until [`TestNet::heal`].
+    /// This stalls both directions of their TCP connections.
     pub fn block(&self, from: &Host, to: &Host) {
         self.0.lock().links.block_link(from.id(), to.id());
     }
 
     /// Ends all partitions. With the presets, the groups merge within about a minute.
     pub fn heal(&self) {
-        self.0.lock().links.heal();
+        self.0.lock().heal();
     }
 
     /// Sets the probability, from 0 to 1, that a packet between two hosts is lost. Default: 0.
+    /// TCP retransmits a lost segment after 200 ms.
     ///
     /// # Panics
     /// Panics if `probability` is outside that range.
@@ -176,4 +184,34 @@ impl TestNet {
         let link = &mut self.0.lock().links.default_link;
         (link.delay, link.jitter) = (delay, jitter);
     }
+
+    /// Sets the rate of every host's link, in bits per second in each direction, also for hosts that are
+    /// added later. `None` removes the limit, and is the default. See also [`Host::set_link_rate`].
+    ///
+    /// All hosts are connected to one switch, which queues 256 KiB for each and drops further datagrams.
+    /// A multicast crosses its sender's link once over UDP, and once per receiver over TCP.
+    ///
+    /// # Panics
+    /// Panics if the rate is below 8 bits per second.
+    pub fn set_link_rate(&self, bits_per_second: Option<u64>) {
+        let rate = bits_per_second.map(bytes_per_second);
+        self.0.lock().set_rates(rate);
+    }
+
+    /// Sets the size of the largest IP packet, in bytes, such as 1,500 for Ethernet. Default: 65,535.
+    ///
+    /// It affects only UDP. Call it before members join, because they size their datagrams then. A larger
+    /// datagram is fragmented, and is lost with any of its fragments.
+    ///
+    /// # Panics
+    /// Panics if `bytes` is below 576.
+    pub fn set_mtu(&self, bytes: u16) {
+        assert!(bytes >= 576, "the MTU must be at least 576 bytes: {bytes}");
+        self.0.lock().links.default_link.mtu = bytes.into();
+    }
+}
+
+fn bytes_per_second(bits_per_second: u64) -> u64 {
+    assert!(bits_per_second >= 8, "a link rate must be at least 8 bit/s: {bits_per_second}");
+    bits_per_second / 8
 }

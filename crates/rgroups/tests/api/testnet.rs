@@ -3,8 +3,9 @@
 use crate::simulated::{join, ms, secs, simulate, size, start, until};
 use futures_util::StreamExt;
 use rgroups::rpc::Method;
-use rgroups::testing::TestNet;
-use rgroups::{Channel, ChannelBuilder, Event, Events, Flags, Message};
+use rgroups::testing::{Host, TestNet};
+use rgroups::{Channel, ChannelBuilder, Config, Event, Events, Flags, Message};
+use std::time::Duration;
 use tokio::time::sleep;
 
 const PING: Method<(), ()> = Method::new("ping");
@@ -113,4 +114,97 @@ fn crash_ends_members_and_tasks_without_a_leave() {
         assert_eq!(a.call(restarted.address(), PING, &()).await, Ok(()));
         assert!(net.elapsed() < secs(100), "the crash has ended the pause");
     });
+}
+
+/// Starts the members A, B and C with `config`.
+async fn trio(net: &TestNet, config: Config) -> ([Host; 3], [(Channel, Events); 3]) {
+    let hosts = net.hosts(["A", "B", "C"]);
+    let mut members = Vec::new();
+    for host in &hosts {
+        let builder = pingable(host.builder_with(config.clone()));
+        members.push(builder.connect("test").await.expect("joins"));
+    }
+    until(|| members.iter().all(|(channel, _)| size(channel) == 3)).await;
+    (hosts, members.try_into().expect("three members"))
+}
+
+/// Returns the time until `events` yields a message.
+async fn time_to_message(net: &TestNet, events: &mut Events) -> Duration {
+    let start = net.elapsed();
+    while !matches!(events.next().await.expect("open"), Event::Message(_)) {}
+    net.elapsed() - start
+}
+
+#[test]
+fn multicast_crosses_the_senders_link_once_per_tcp_connection() {
+    for (config, copies) in [(Config::udp(), 1), (Config::tcp([]), 2)] {
+        simulate(async |net| {
+            net.set_mtu(1_500);
+            net.set_link_rate(Some(16_000_000));
+            let (_, [a, mut b, mut c]) = trio(&net, config).await;
+            a.0.send(Message::multicast(vec![0; 2_000_000])).await.unwrap();
+            let time =
+                time_to_message(&net, &mut b.1).await + time_to_message(&net, &mut c.1).await;
+            assert!((secs(copies)..secs(copies) + ms(400)).contains(&time), "{time:?}");
+        });
+    }
+}
+
+#[test]
+fn senders_share_the_link_of_their_receiver() {
+    for config in [Config::udp(), Config::tcp([])] {
+        simulate(async |net| {
+            net.set_mtu(1_500);
+            let ([_, _, host_c], [a, b, mut c]) = trio(&net, config).await;
+            for (rate, expected) in [(Some(16_000_000), secs(1)..ms(1_500)), (None, ms(0)..ms(200))]
+            {
+                host_c.set_link_rate(rate);
+                for sender in [&a.0, &b.0] {
+                    sender.send(Message::unicast(c.0.address(), vec![0; 1_000_000])).await.unwrap();
+                }
+                let time =
+                    time_to_message(&net, &mut c.1).await + time_to_message(&net, &mut c.1).await;
+                assert!(expected.contains(&time), "{time:?} at {rate:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn tcp_buffers_a_bounded_amount_for_a_paused_host() {
+    simulate(async |net| {
+        let ([host_a, host_b, _], [a, mut b, _c]) = trio(&net, Config::tcp([])).await;
+        host_b.pause(secs(2));
+        for _ in 0..100 {
+            a.0.send(Message::unicast(b.0.address(), vec![0; 10_000])).await.unwrap();
+        }
+        sleep(secs(1)).await;
+        host_a.crash();
+        sleep(secs(2)).await;
+        let events = std::iter::from_fn(|| b.1.try_next());
+        let received = events.filter(|event| matches!(event, Event::Message(_))).count();
+        assert!((20..=26).contains(&received), "{received} messages of 10 kB");
+    });
+}
+
+#[test]
+fn tcp_group_recovers_from_a_partition_and_a_crash_deterministically() {
+    let scenario = async |net: TestNet| {
+        let ([host_a, host_b, host_c], [a, b, c]) = trio(&net, Config::tcp([])).await;
+        net.set_latency(ms(1), ms(20));
+        net.partition([&host_a, &host_b], [&host_c]);
+        until(|| [&a.0, &b.0, &c.0].map(size) == [2, 2, 1]).await;
+        net.heal();
+        until(|| [&a.0, &b.0, &c.0].map(size) == [3; 3]).await;
+
+        host_c.crash();
+        sleep(secs(3)).await;
+        assert_eq!(size(&a.0), 3, "a power failure closes no connection");
+        let first = join(pingable(host_c.builder_with(Config::tcp([])))).await;
+        let _second = join(pingable(host_c.builder_with(Config::tcp([])))).await;
+        until(|| size(&first) == 4 && !first.view().contains(c.0.address())).await;
+        assert_eq!(first.call_all(PING, &()).await.unwrap().ok().count(), 4);
+        (net.elapsed(), first.address())
+    };
+    assert_eq!(TestNet::run(3, scenario), TestNet::run(3, scenario));
 }

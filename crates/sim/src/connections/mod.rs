@@ -30,6 +30,9 @@ pub struct Kernel {
     /// Maximum bytes in flight or unread in one direction of a connection (the sum of both socket
     /// buffers).
     pub window: usize,
+    /// The free bytes that the window needs before it takes a part of a write. With a low value, a
+    /// saturated connection degrades to tiny segments (silly window syndrome, RFC 813).
+    pub min_partial_write: usize,
     /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
     /// How long unacknowledged data is retransmitted before the connection is aborted.
@@ -56,6 +59,7 @@ impl Default for Kernel {
     fn default() -> Self {
         Self {
             window: 256 * 1024,
+            min_partial_write: 1,
             connect_timeout: Duration::from_secs(2),
             retransmit_timeout: Duration::from_secs(60),
             monitor_timeout: Duration::from_secs(60),

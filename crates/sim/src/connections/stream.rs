@@ -289,7 +289,7 @@ impl Stream {
         let mut moved = 0;
         while let Some(length) = self.at(from).queued.front().map(Bytes::len) {
             let capacity = kernel.window.saturating_sub(self.at(from).in_window);
-            if capacity == 0 {
+            if capacity == 0 || capacity < length.min(kernel.min_partial_write) {
                 break;
             }
             let most = length.min(capacity);
@@ -327,7 +327,7 @@ impl Stream {
             Segment::Data(bytes) => bytes.len(),
             Segment::Fin | Segment::Reset => 0,
         };
-        let sent = cx.net.transmission_end(a, b, length, cx.now);
+        let sent = cx.net.segment_end(a, b, length, cx.now);
         let at = (sent + cx.segment_latency(a, b)).max(self.at(from).last_arrival);
         self.side(from).last_arrival = at;
         cx.out.push(Effect::Schedule(at, ConnectionEvent::Arrive { stream: id, from, segment }));
