@@ -7,6 +7,7 @@
 use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
 use super::{Sequencer, is_non_final_fragment};
+use crate::protocols::gms::is_synchronous;
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
@@ -146,13 +147,20 @@ impl DeliveryState {
         origins.filter(|(author, seqno)| !self.seen.has(*author, *seqno)).map(|(author, _)| author)
     }
 
-    /// Returns the authors of the messages that the sequencer of `view` ordered before this member
-    /// installed it.
-    fn buffered_authors(&self, view: &ViewChange) -> impl Iterator<Item = Uuid> {
-        let next = view.coordinator();
-        let buffered_before_view =
-            self.buffered_before_view.get(&next).filter(|_| view.keeps(next));
-        self.new_authors(next, buffered_before_view.map_or(&[], Vec::as_slice))
+    /// Returns the authors of the messages that the sequencer of `view`, or that of a skipped view,
+    /// ordered before this member installed `view`.
+    fn buffered_authors(&self, view: &ViewChange) -> Vec<Uuid> {
+        let mut sequencers = skipped_sequencers(view);
+        if view.keeps(view.coordinator()) {
+            sequencers.push(view.coordinator());
+        }
+        let mut authors = Vec::new();
+        for src in sequencers {
+            if let Some(messages) = self.buffered_before_view.get(&src) {
+                authors.extend(self.new_authors(src, messages));
+            }
+        }
+        authors
     }
 
     /// Translates the consumption of ordered messages into consumption on the sequencer's account.
@@ -299,6 +307,31 @@ impl Sequencer {
         self.schedule_send_queued(cx);
     }
 
+    /// Delivers the messages of the [`skipped_sequencers`] before `view`. Their authors may have
+    /// got them back, and then do not forward them again.
+    ///
+    /// The first message of a joiner and all later ones remain held for [`Self::deliver_view`].
+    pub(super) fn deliver_skipped_terms(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        if self.delivering.is_waiting_for_view() {
+            return;
+        }
+        for src in skipped_sequencers(view) {
+            let Some(mut messages) = self.delivering.buffered_before_view.remove(&src) else {
+                continue;
+            };
+            let is_of_joiner = |m: &Message| {
+                origin(src, m).is_some_and(|(author, _)| view.peer(author) == PeerChange::Joined)
+            };
+            let first_held = messages.iter().position(is_of_joiner).unwrap_or(messages.len());
+            let held = messages.split_off(first_held);
+            self.deliver_all(src, messages, cx);
+            if !held.is_empty() {
+                self.delivering.buffered_before_view.insert(src, held);
+                return;
+            }
+        }
+    }
+
     /// Passes up `view`, and then delivers the messages that waited for its
     /// joining members. Held messages of members that the view removes can no longer be delivered;
     /// the application is notified of that with `FlushIncomplete`.
@@ -319,6 +352,11 @@ impl Sequencer {
         }
         cx.raise(Dir::Up, MembershipEvent::View(view.clone()));
         self.deliver_all(src, awaiting_joiner_view, cx);
+        for src in skipped_sequencers(view) {
+            if let Some(messages) = self.delivering.buffered_before_view.remove(&src) {
+                self.deliver_all(src, messages, cx);
+            }
+        }
     }
 
     /// Delivers the messages that the sequencer of the new view ordered before this member
@@ -523,6 +561,19 @@ impl Sequencer {
         let epoch = self.delivering.accounts.number(src, receipt.epoch);
         Receipt { pool: Pool::Ordered, epoch, ..receipt }
     }
+}
+
+/// Returns the members whose whole term as sequencer may lie in the views that `view` skips, in the
+/// order of their succession. The survivors have agreed on their streams, because `view` removes
+/// them.
+fn skipped_sequencers(view: &ViewChange) -> Vec<Uuid> {
+    let Some(previous) = &view.previous else { return Vec::new() };
+    if !view.skips_views || view.is_merge() || !is_synchronous(view) {
+        return Vec::new();
+    }
+    let removed = previous.members.iter().copied().take_while(|m| !view.contains(*m));
+    // The first one is the sequencer of the previous view.
+    removed.skip(1).collect()
 }
 
 /// Returns whether `m` is not a member yet and joins with the pending view.

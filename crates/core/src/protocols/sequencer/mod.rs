@@ -265,6 +265,7 @@ impl Sequencer {
 
     /// Installs a view. The previous sequencer's messages were delivered before it.
     fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        self.deliver_skipped_terms(view, cx);
         let local = cx.local();
         let former = self.sequencer();
         self.view = Some(Arc::clone(view));

@@ -248,3 +248,33 @@ fn forward_for_a_merged_view_is_not_ordered_before_that_view() {
     assert_eq!(texts(&mut g[0]), ["early"]);
     assert_eq!(texts(&mut g[1]), ["early"]);
 }
+
+#[test]
+fn member_that_skips_a_whole_term_delivers_its_messages() {
+    let id = |n: u64| capabilities::tagged(n << 32, n, capabilities::VIEW_SYNCHRONY);
+    let synchronous_view = |number: u64, members: &[u64]| {
+        let members: Vec<Uuid> = members.iter().copied().map(id).collect();
+        Arc::new(View::new(number, members[0], members))
+    };
+    let mut g: Vec<TestStack> = (2..=5).map(|n| member(n, id(n))).collect();
+    for m in &mut g[..3] {
+        m.install(synchronous_view(1, &[1, 2, 3, 4]));
+    }
+    // Member 3 skips the view in which 2 is the sequencer and 5 joins.
+    for i in [0, 2, 3] {
+        g[i].install(synchronous_view(2, &[2, 3, 4, 5]));
+    }
+    for (i, text) in [(0, "sequencer"), (2, "survivor"), (3, "joiner"), (2, "last")] {
+        multicast_text(&mut g[i], text);
+        exchange(&mut g, no_loss);
+    }
+    g.remove(0);
+    assert_eq!(texts(&mut g[0]), [""; 0]);
+    for m in &mut g {
+        m.install(synchronous_view(3, &[3, 4, 5]));
+    }
+    exchange(&mut g, no_loss);
+    for m in &mut g {
+        assert_eq!(texts(m), ["sequencer", "survivor", "joiner", "last"]);
+    }
+}
