@@ -191,6 +191,16 @@ fn explorer_detects_installation_of_a_replaced_view() {
     assert_explorer_detects(Mutant::ReplacedViewInstalled, 1, 1);
 }
 
+#[test]
+fn explorer_detects_forward_lost_with_sequencer() {
+    let mutant = Some(Mutant::ForwardedOnce);
+    let scenario = Scenario { mutant, ..Scenario::new(Victim::Sequencer) };
+    let limits = Limits { losses: 0, crashes: 0, delays: 0, max_states: Some(10_000) };
+    let found = explore(&scenario, &limits, &mut |_| {});
+    let mut violations = found.counterexamples.iter().flat_map(|c| &c.violations);
+    assert!(violations.any(|v| v.invariant == Invariant::LastDelivery), "{found:?}");
+}
+
 /// Returns whether C, which joins with A's state, ends up with the same messages as A.
 fn receives_exact_state(seed: u64, mutant: Option<Mutant>) -> bool {
     let mut c = Cluster::new(Settings { mutant, ..Settings::new(seed, plan()) });

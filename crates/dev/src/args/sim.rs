@@ -89,7 +89,8 @@ pub(crate) enum SimAction {
     ///
     /// Example: cargo dev sim explore tail-repair
     Explore {
-        /// Scenario to explore: `tail-repair` (three members survive the crash of a fourth).
+        /// Scenario to explore: `tail-repair` (three members survive the crash of a fourth) or
+        /// `sequencer-change` (the fourth was ordering their multicasts).
         situation: String,
         /// Maximum number of lost packets per run.
         #[arg(long, default_value_t = 2)]
@@ -103,7 +104,7 @@ pub(crate) enum SimAction {
         /// Stop each case after this many states.
         #[arg(long)]
         at_most: Option<u64>,
-        /// Explore only the case in which a `member`, or the `coordinator`, has crashed.
+        /// In `tail-repair`, explore only the crash of a `member` or of the `coordinator`.
         #[arg(long)]
         gone: Option<String>,
     },

@@ -1,7 +1,7 @@
 //! `sim`: runs clusters in the deterministic simulator.
 //!
 //! Randomized runs use [`rgroups_sim::swarm`]. `explore` instead tries every interleaving of tail
-//! repair, with [`rgroups_sim::explore`].
+//! repair or of a change of sequencer, with [`rgroups_sim::explore`].
 
 mod checks;
 mod coverage;
@@ -54,14 +54,9 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
             Ok(scale::run(members, medium, *kinds, json))
         }
         SimAction::Explore { situation, losses, crashes, late, at_most, gone } => {
-            if situation != "tail-repair" {
-                return Err(Failure::usage(format!(
-                    "unknown scenario {situation:?}; expected tail-repair"
-                )));
-            }
             let (losses, crashes, late) = (*losses, *crashes, *late);
             let limits = Limits { losses, crashes, delays: late, max_states: *at_most };
-            explore(&cases(gone.as_deref())?, &limits, json)
+            explore(&cases(situation, gone.as_deref())?, &limits, json)
         }
         SimAction::Script { file } => run_script(file, json),
     }
@@ -213,14 +208,24 @@ fn report(outcome: &Outcome, replay: &str, json: bool) {
     }
 }
 
-/// Returns the cases selected by `--gone`: the crashed member and the name of the case.
-fn cases(gone: Option<&str>) -> Result<Vec<(Victim, &'static str)>, Failure> {
-    let all = [(Victim::Member, "member"), (Victim::Coordinator, "coordinator")];
-    let cases: Vec<_> = all.into_iter().filter(|(_, n)| gone.is_none_or(|g| g == *n)).collect();
-    match cases.is_empty() {
-        true => Err(Failure::usage("--gone must be member or coordinator")),
-        false => Ok(cases),
+/// Returns the cases of a scenario that `--gone` selects: the crashed member and the name of the
+/// case.
+fn cases(scenario: &str, gone: Option<&str>) -> Result<Vec<(Victim, &'static str)>, Failure> {
+    let all = match scenario {
+        "tail-repair" => vec![(Victim::Member, "member"), (Victim::Coordinator, "coordinator")],
+        "sequencer-change" => vec![(Victim::Sequencer, "sequencer")],
+        _ => {
+            return Err(Failure::usage(format!(
+                "unknown scenario {scenario:?}; expected tail-repair or sequencer-change"
+            )));
+        }
+    };
+    let Some(gone) = gone else { return Ok(all) };
+    if let Some(case) = all.iter().find(|(_, name)| *name == gone) {
+        return Ok(vec![*case]);
     }
+    let names: Vec<&str> = all.iter().map(|(_, name)| *name).collect();
+    Err(Failure::usage(format!("--gone must be {}", names.join(" or "))))
 }
 
 /// Interval between progress reports during an exploration.

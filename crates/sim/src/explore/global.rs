@@ -8,11 +8,12 @@ use super::cache::{InputId, StateCache, StateId, Transition};
 use super::input::Input;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry};
-use rgroups_core::{Duration, Time};
+use rgroups_core::{Duration, OpResult, Time};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-/// The time within which the surviving members must install a view of exactly themselves.
+/// The time within which the surviving members must install a view of exactly themselves and
+/// deliver each other's multicasts.
 pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A transition. Packets are identified by their index among the packets in flight.
@@ -39,6 +40,10 @@ pub(super) struct NodeStatus {
     pub(super) alive: bool,
     /// The indexes of the crashed nodes that this node has not learned of yet, oldest first.
     unseen_crashes: Vec<u8>,
+    /// The multicasts that the node has accepted for sending, with one bit per message id.
+    accepted: u64,
+    /// The multicasts that the node has delivered, with one bit per message id.
+    delivered: u64,
 }
 
 /// The nodes, the packets in flight and the time.
@@ -72,7 +77,13 @@ impl GlobalState {
 
     /// Adds a node and connects it.
     pub(super) fn start(&mut self, state: StateId, cache: &mut StateCache, observer: Observer<'_>) {
-        self.nodes.push(NodeStatus { state, alive: true, unseen_crashes: Vec::new() });
+        self.nodes.push(NodeStatus {
+            state,
+            alive: true,
+            unseen_crashes: Vec::new(),
+            accepted: 0,
+            delivered: 0,
+        });
         self.apply_input(self.nodes.len() - 1, Input::Connect, cache, observer);
     }
 
@@ -261,10 +272,25 @@ impl GlobalState {
             && running().all(|(i, _)| first.contains(cache.identity(i)))
     }
 
+    /// Returns whether every surviving node has delivered the multicasts of all surviving nodes.
+    pub(super) fn has_delivered_all(&self) -> bool {
+        let running = || self.nodes.iter().filter(|node| node.alive);
+        let accepted = running().fold(0, |all, node| all | node.accepted);
+        running().all(|node| node.delivered & accepted == accepted)
+    }
+
     /// Applies an interned input to a node, and puts the packets that it sends in flight.
     fn step(&mut self, at: usize, input: InputId, cache: &mut StateCache, observer: Observer<'_>) {
         let step = cache.step(self.nodes[at].state, input, self.now);
-        self.nodes[at].state = step.to;
+        let node = &mut self.nodes[at];
+        node.state = step.to;
+        for event in &step.events {
+            match event {
+                EventKind::Resolved(message, OpResult::Sent) => node.accepted |= 1 << message.0,
+                EventKind::Delivered { message, .. } => node.delivered |= 1 << message.0,
+                _ => {}
+            }
+        }
         for packet in &step.packets {
             if self.nodes.get(receiver(*packet, cache)).is_some_and(|s| s.alive) {
                 let index = self.packets.partition_point(|p| p <= packet);

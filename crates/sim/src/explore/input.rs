@@ -88,7 +88,7 @@ pub(super) fn process_input(
     node.end_turn(now);
     let (mut events, mut sent) = (Vec::new(), Vec::new());
     while let Some((_, reported)) = node.poll_trace() {
-        if matches!(reported, Trace::ViewReachedLayer { .. } | Trace::FlushIncomplete { .. }) {
+        if matches!(reported, Trace::ViewReachedLayer { .. }) || reports_disagreement(&reported) {
             events.push(EventKind::Trace(reported));
         }
     }
@@ -102,6 +102,17 @@ pub(super) fn process_input(
         }
     }
     (events, sent)
+}
+
+/// Returns whether `trace` records a warning to the application that the members may have delivered
+/// different messages.
+pub(super) fn reports_disagreement(trace: &Trace) -> bool {
+    matches!(
+        trace,
+        Trace::FlushIncomplete { .. }
+            | Trace::NotSynchronous { .. }
+            | Trace::OrderedTailDiscarded { .. }
+    )
 }
 
 /// Converts an application event into the events that the oracles examine.

@@ -19,8 +19,8 @@
 //! - The stack has no MERGE3, failure detection, flow control or fragmentation.
 //! - Every surviving member eventually learns of a crash, in any order and at any point of the tail
 //!   repair.
-//! - A run ends when the surviving members have installed a view of exactly themselves, or after
-//!   [`CONVERGENCE_TIMEOUT`], which counts as an unfinished membership change.
+//! - A run ends when the surviving members have installed a view of exactly themselves and have
+//!   delivered each other's multicasts, or after [`CONVERGENCE_TIMEOUT`].
 
 mod cache;
 mod global;
@@ -44,8 +44,6 @@ pub struct Limits {
     /// Number of states after which the search stops; `None` means unlimited.
     pub max_states: Option<u64>,
 }
-
-impl Limits {}
 
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,14 @@
 //! Depth-first search over all choices, expanding each state once.
 //!
-//! A run is one sequence of choices, from the initial state until the survivors share a view or
-//! time out. Its outcome is the events that the nodes reported, which the oracles examine.
+//! A run is one sequence of choices, from the initial state until the survivors share a view and
+//! each other's multicasts, or time out. Its outcome is the events that the nodes reported, which
+//! the oracles examine.
 
 use super::Limits;
 use super::global::{Choice, GlobalState, NodeEvent, record};
+use super::input::reports_disagreement;
 use super::scenario::{InitialState, Scenario};
-use crate::history::History;
+use crate::history::{EventKind, History, HistoryEntry, Phase};
 use crate::oracle;
 use crate::oracle::{Conditions, Invariant, Violation};
 use rgroups_core::{Duration, Time};
@@ -167,7 +169,8 @@ impl Search {
         }
         self.found.states += 1;
         self.found.longest = self.found.longest.max(self.path.len());
-        if global.has_converged(cache) || global.has_timed_out() {
+        let is_finished = global.has_converged(cache) && global.has_delivered_all();
+        if is_finished || global.has_timed_out() {
             return self.finish_run(global);
         }
         let limits = &self.limits;
@@ -200,16 +203,15 @@ impl Search {
     fn check_run(&mut self, converged: bool) -> Verdict {
         let mut history = self.initial.history.clone();
         let path_description = self.replay_path(&mut history);
-        let c = conditions();
-        let mut violations = oracle::tails::check(&history);
-        violations.extend(oracle::delivery::check(&history, &c));
-        violations.extend(oracle::views::check(&history));
+        let mut violations = check_history(&history, &self.initial.conditions);
         if !converged {
             let text =
                 "the surviving members did not install a view of exactly themselves".to_owned();
             violations.push(Violation::new(Invariant::SettledMembership, text));
         }
-        let agreement_unknown = oracle::tails::any_flush_incomplete(&history);
+        let agreement_unknown = history.entries.iter().any(
+            |entry| matches!(&entry.event, EventKind::Trace(trace) if reports_disagreement(trace)),
+        );
         let passed = violations.is_empty();
         if !passed && self.found.counterexamples.len() < MAX_COUNTEREXAMPLES {
             self.found.counterexamples.push(Counterexample { violations, path_description });
@@ -229,6 +231,8 @@ impl Search {
             global.apply(choice, &mut self.initial.cache, &mut observer);
         }
         deliver_in_flight(&mut global, &mut self.initial, &mut observer);
+        let event = EventKind::Phase(Phase::AtRest);
+        history.entries.push(HistoryEntry { at: global.now, incarnation: None, event });
         path_description
     }
 }
@@ -262,14 +266,16 @@ fn hash(value: &impl Hash) -> u64 {
     h.finish()
 }
 
-/// Describes the explored group's configuration to the delivery oracle.
-fn conditions() -> Conditions {
-    Conditions {
-        max_credits: u64::MAX,
-        stable_max_bytes: u64::MAX,
-        largest_message: 1_000,
-        frag_size: 60_000,
-        members: 4,
-        ..Conditions::default()
+/// Runs the oracles that apply to the explored stack.
+fn check_history(h: &History, c: &Conditions) -> Vec<Violation> {
+    let mut violations = oracle::tails::check_deliveries(h, c);
+    violations.extend(oracle::tails::check_events(h, c));
+    violations.extend(oracle::delivery::check(h, c));
+    violations.extend(oracle::views::check(h));
+    if c.ordered {
+        violations.extend(oracle::order::check(h));
+        violations.extend(oracle::sequencer::check(h, c));
+        violations.extend(oracle::synchrony::check(h, c));
     }
+    violations
 }

@@ -220,12 +220,13 @@ pub(crate) mod fixtures {
     use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase, SentMessage};
     use crate::network::Host;
     use rgroups_core::types::capabilities;
-    use rgroups_core::{Duration, OpResult, Time, Uuid, View};
+    use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View};
     use std::sync::Arc;
 
     pub(crate) const A: Incarnation = Incarnation(0);
     pub(crate) const B: Incarnation = Incarnation(1);
     pub(crate) const C: Incarnation = Incarnation(2);
+    pub(crate) const D: Incarnation = Incarnation(3);
 
     pub(crate) fn conditions() -> Conditions {
         Conditions {
@@ -297,6 +298,15 @@ pub(crate) mod fixtures {
         event: EventKind,
     ) {
         h.entries.push(HistoryEntry { at, incarnation, event });
+    }
+
+    pub(crate) fn trace(h: &mut History, incarnation: Incarnation, trace: Trace) {
+        push(h, incarnation, EventKind::Trace(trace));
+    }
+
+    /// Advances the time with an entry that no oracle reads.
+    pub(crate) fn wait(h: &mut History, duration: Duration) {
+        push_at(h, now(h) + duration, None, EventKind::Network("unchanged".into()));
     }
 
     pub(crate) fn phase(h: &mut History, p: Phase) {

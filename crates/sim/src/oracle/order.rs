@@ -3,9 +3,10 @@
 //! Two members deliver their common messages in the same order for as long as they install the same
 //! sequence of views. Loss and duplication are covered by the `delivery` and `sequencer` oracles.
 //!
-//! Members that use NAKACK4 keep no copies of a departed member's multicasts, so they cannot repair
-//! a difference in its tail. Nor can members that a second fault separates during a synchronous view
-//! change; the `synchrony` oracle checks that they do not report such a fault without cause.
+//! Members with `NAKACK2.discard_delivered_msgs` keep no copies of a departed member's multicasts,
+//! so they cannot repair a difference in its tail. Nor can members that a second fault separates
+//! during a synchronous view change; the `synchrony` oracle checks that they do not report such a
+//! fault without cause.
 
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;

@@ -23,11 +23,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found: Vec<Violation> =
         h.all_incarnations().flat_map(|member| duplicate_deliveries(h, member)).collect();
     let mut by_views: BTreeMap<(ViewId, ViewId), Vec<Transition>> = BTreeMap::new();
-    // A stack with NAKACK4 promises no agreement on the sequencer's stream.
-    if c.windows.is_none() {
-        for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
-            by_views.entry((p.view.id, p.next.id)).or_default().push(p);
-        }
+    for p in h.all_incarnations().flat_map(|member| transitions(h, member)) {
+        by_views.entry((p.view.id, p.next.id)).or_default().push(p);
     }
     let sending_views = sending_views(h);
     let transfers = Transfers::of(h);

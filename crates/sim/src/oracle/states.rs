@@ -10,6 +10,7 @@ use super::{Exemption, Invariant, Violation, tally};
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
+use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, OpId, Trace, VecMap};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -362,9 +363,17 @@ fn divergence_exemption(
     h.entries_of(member).filter(|(i, _)| during.contains(i)).find_map(|(i, f)| match &f.event {
         EventKind::View(v) if v.is_merge() => Some(Exemption::SeparatedMembers),
         EventKind::Rejoining(_) => Some(Exemption::SeparatedMembers),
-        EventKind::Trace(Trace::FlushIncomplete { .. }) => {
-            super::tails::explains_loss(h, i, sender, ordered)
-                .then_some(Exemption::FlushIncompleteReported)
+        EventKind::Trace(Trace::FlushIncomplete { of }) => {
+            // With total order, a sequencer's tail contains the multicasts of all members. A member
+            // without tail repair raises the event for every removal, so it must name a sequencer.
+            let may_name_sequencer = || {
+                let views = h.views_of(member);
+                let current = views.partition_point(|(at, _)| *at < i).saturating_sub(1);
+                capabilities::repairs_tails(h.id(member))
+                    || views[current..].iter().any(|(_, view)| of.contains(&view.coordinator()))
+            };
+            let is_explained = of.contains(&h.id(sender)) || ordered && may_name_sequencer();
+            is_explained.then_some(Exemption::FlushIncompleteReported)
         }
         EventKind::Trace(Trace::OrderedTailDiscarded { .. }) => {
             Some(Exemption::OrderedInSkippedView)

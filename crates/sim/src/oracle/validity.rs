@@ -52,6 +52,44 @@ pub(super) fn credit_waits(h: &History) -> Vec<CreditWait> {
     credit_waits
 }
 
+/// A member's report that it may have delivered other last multicasts of a member than its peers.
+struct Disagreement {
+    by: Incarnation,
+    of: Uuid,
+    /// The history index of the report.
+    at: usize,
+}
+
+/// Returns the reported disagreements. `FlushIncomplete` names the members. `NotSynchronous` applies
+/// to those that its view removes or reunites, and to a sequencer that it replaces.
+fn disagreements(h: &History) -> Vec<Disagreement> {
+    let mut found = Vec::new();
+    for (at, entry) in h.entries.iter().enumerate() {
+        let (Some(by), EventKind::Trace(trace)) = (entry.incarnation, &entry.event) else {
+            continue;
+        };
+        match trace {
+            Trace::FlushIncomplete { of } => {
+                found.extend(of.iter().map(|&of| Disagreement { by, of, at }));
+            }
+            Trace::NotSynchronous { view } => {
+                let views = h.views_of(by);
+                let change = views.windows(2).find(|pair| pair[1].1.id == *view);
+                let Some([(_, previous), (_, next)]) = change else { continue };
+                for &of in previous.members.iter() {
+                    let continues = next.contains(of) && next.from_same_view(h.id(by), of);
+                    let is_replaced = of == previous.coordinator() && of != next.coordinator();
+                    if !continues || is_replaced {
+                        found.push(Disagreement { by, of, at });
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
 /// A sender and its destinations; `None` for multicasts.
 type Stream<'a> = (Incarnation, Option<&'a [Uuid]>);
 
@@ -66,8 +104,7 @@ pub(super) struct Obligations<'a> {
     delivered: BTreeMap<(Incarnation, MessageId), usize>,
     /// The history index at which each member began to leave or crashed.
     departures: Vec<Option<usize>>,
-    /// The history indices at which members raised `FlushIncomplete` or `NotSynchronous`.
-    disagreements: Vec<(Incarnation, usize)>,
+    disagreements: Vec<Disagreement>,
     /// The first and last ordered message of each sender and destination.
     streams: BTreeMap<Stream<'a>, (MessageId, MessageId)>,
     /// Whether multicasts go through the sequencer.
@@ -92,12 +129,6 @@ impl<'a> Obligations<'a> {
             let sent = h.message(*m);
             streams.entry((sent.sender, sent.to.as_deref())).or_insert((*m, *m)).1 = *m;
         }
-        let disagreements = h.entries.iter().enumerate().filter_map(|(i, f)| match f.event {
-            EventKind::Trace(Trace::FlushIncomplete { .. } | Trace::NotSynchronous { .. }) => {
-                Some((f.incarnation?, i))
-            }
-            _ => None,
-        });
         Self {
             h,
             logs,
@@ -105,7 +136,7 @@ impl<'a> Obligations<'a> {
             transfers: Transfers::of(h),
             delivered,
             departures: h.all_incarnations().map(|member| h.departure_of(member)).collect(),
-            disagreements: disagreements.collect(),
+            disagreements: disagreements(h),
             streams,
             in_total_order: c.ordered,
         }
@@ -257,12 +288,22 @@ impl<'a> Obligations<'a> {
         let sent = self.h.message(m);
         let mut senders = vec![sent.sender];
         if self.goes_through_sequencer(m) {
-            let sender = &self.logs[sent.sender.0];
-            let later = sender.views_between(from, to).iter().map(|(_, v)| v);
-            let views = sender.view_at(from).into_iter().chain(later);
-            senders.extend(views.filter_map(|v| self.h.incarnation_of(v.coordinator())));
+            senders.extend(self.sequencers(sent.sender, from, to));
         }
         senders
+    }
+
+    /// Returns the sequencer of each view that `member` was in from history index `from` to `to`.
+    fn sequencers(
+        &self,
+        member: Incarnation,
+        from: usize,
+        to: usize,
+    ) -> impl Iterator<Item = Incarnation> {
+        let log = &self.logs[member.0];
+        let later = log.views_between(from, to).iter().map(|(_, v)| v);
+        let views = log.view_at(from).into_iter().chain(later);
+        views.filter_map(|v| self.h.incarnation_of(v.coordinator()))
     }
 
     /// Returns the addressees of a reliable message, among the members of the sender's view when it
@@ -310,10 +351,6 @@ impl<'a> Obligations<'a> {
 
     /// Returns the exemption under which `m` may be lost although `to` stayed in a view with its
     /// sender.
-    ///
-    /// With total order, the sequencer multicasts the message on the sender's behalf. If the
-    /// sequencer departs, `to` may miss its last messages even though other members have them. That
-    /// is exempt if `to` or the sender raised `FlushIncomplete` or `NotSynchronous`.
     fn lost_in_transit(
         &self,
         m: MessageId,
@@ -321,17 +358,42 @@ impl<'a> Obligations<'a> {
         from: usize,
         end: usize,
     ) -> Option<Exemption> {
-        let concerned = [to, self.h.message(m).sender];
-        let explains_loss = |at: usize| {
-            matches!(self.h.entries[at].event, EventKind::Trace(Trace::NotSynchronous { .. }))
-                || super::tails::explains_loss(self.h, at, self.h.message(m).sender, true)
+        self.lost_after_ordering(m, to, from, end).or_else(|| self.transfers.exemption(to, m, end))
+    }
+
+    /// Returns the exemption under which `to` may miss a message that a sequencer has ordered.
+    ///
+    /// `to` or the sender must have reported a disagreement at the end of that sequencer's term, or
+    /// `to` at the removal of the sender. A message that was never ordered is not exempt, because
+    /// its sender must forward it again.
+    fn lost_after_ordering(
+        &self,
+        m: MessageId,
+        to: Incarnation,
+        from: usize,
+        end: usize,
+    ) -> Option<Exemption> {
+        if !self.goes_through_sequencer(m) || self.disagreements.is_empty() {
+            return None;
+        }
+        let h = self.h;
+        let sent = h.message(m);
+        let reported = |by: Incarnation, of: Incarnation| {
+            let mut reports = self.disagreements.iter();
+            reports.any(|d| d.by == by && d.of == h.id(of) && (from..end).contains(&d.at))
         };
-        let reported = |(by, at): &(Incarnation, usize)| {
-            concerned.contains(by) && (from..end).contains(at) && explains_loss(*at)
+        let mut sequencers = self.sequencers(sent.sender, from, end);
+        let exemption = if sequencers.any(|s| reported(to, s) || reported(sent.sender, s)) {
+            Exemption::LostSequencerTail
+        } else if reported(to, sent.sender) {
+            Exemption::OrderedInSkippedView
+        } else {
+            return None;
         };
-        let lost = self.goes_through_sequencer(m) && self.disagreements.iter().any(reported);
-        lost.then_some(Exemption::LostSequencerTail)
-            .or_else(|| self.transfers.exemption(to, m, end))
+        // Without loopback, the history does not show that a message has returned to its sender.
+        let may_be_ordered =
+            !sent.loopback || h.all_incarnations().any(|member| self.has(member, m, usize::MAX));
+        may_be_ordered.then_some(exemption)
     }
 
     /// Returns the invariant that covers `m`:

@@ -1,5 +1,5 @@
-//! Checks that tail repair passes exploration.
-//! `cargo dev sim explore tail-repair` runs larger searches.
+//! Checks that tail repair and a change of sequencer pass exploration.
+//! `cargo dev sim explore` runs larger searches.
 
 use rgroups_sim::explore::{Exploration, Limits, Scenario, Victim, explore};
 
@@ -32,5 +32,14 @@ fn survivors_agree_despite_a_crash_and_a_loss() {
     for (victim, losses) in [(Victim::Member, 1), (Victim::Coordinator, 0)] {
         let found = assert_no_violations(victim, &limits(losses, 1));
         assert_eq!(found.agreement_unknown_runs, 0, "a crashed member is not awaited");
+    }
+}
+
+#[test]
+fn sequencer_change_survives_a_loss_or_a_crash() {
+    for (losses, crashes) in [(1, 0), (0, 1)] {
+        let found = assert_no_violations(Victim::Sequencer, &limits(losses, crashes));
+        assert!(found.outcomes > 1, "the forwards are ordered in both ways: {found:?}");
+        assert_eq!(found.agreement_unknown_runs, 0, "every survivor was reachable");
     }
 }

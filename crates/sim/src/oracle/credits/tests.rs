@@ -40,10 +40,6 @@ fn sample_full(h: &mut History, at: Incarnation) {
     sample(h, at, A, |_| {});
 }
 
-fn trace(h: &mut History, at: Incarnation, trace: Trace) {
-    push(h, at, EventKind::Trace(trace));
-}
-
 fn grant(h: &mut History, at: Incarnation, to: Incarnation, bytes: u64) {
     trace(h, at, Trace::Granted { to: id(to), pool: MULTICAST, bytes });
 }

@@ -8,10 +8,18 @@
 //! A `ConsumptionRate(None)` event only advances the time.
 
 use super::super::fixtures::{
-    A, B, C, add, deliver, id, install, names, now, push, push_at, send, three_members_in_one_view,
-    view,
+    A, B, C, D, add, deliver, id, install, names, now, push, push_at, send,
+    three_members_in_one_view, view,
 };
+use super::failed_repair::{LONGEST_WAIT, RECOVERY};
 use super::*;
+use crate::connections::Incarnation;
+use crate::history::EventKind;
+use crate::network::Host;
+use crate::oracle::Invariant;
+use rgroups_core::types::capabilities;
+use rgroups_core::{Time, Trace, View};
+use std::sync::Arc;
 
 /// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
 /// if `frozen`, and raises `FlushIncomplete` if `reports_incomplete`.
@@ -146,7 +154,6 @@ fn missed_merge_justifies_flush_incomplete() {
 
 #[test]
 fn member_of_a_skipped_merge_is_expected_to_report() {
-    const D: Incarnation = Incarnation(3);
     for (awaited_merge, expected) in [(false, &[Invariant::TailAgreement][..]), (true, &[])] {
         let mut h = three_members_in_one_view();
         add(&mut h, D, "D");
@@ -208,7 +215,6 @@ fn competing_view_justifies_flush_incomplete_after_healing() {
 
 #[test]
 fn partition_justifies_a_competing_view_only_during_the_merge() {
-    const D: Incarnation = Incarnation(3);
     for is_during_merge in [true, false] {
         let mut h = three_members_in_one_view();
         add(&mut h, D, "D");
@@ -285,18 +291,6 @@ fn members_without_repair_must_report_exactly_the_removed_members() {
     assert!(check(&removal_without_repair(&[B])).is_empty());
     assert_eq!(check(&removal_without_repair(&[])).len(), 2);
     assert_eq!(check(&removal_without_repair(&[A, B])).len(), 2);
-}
-
-#[test]
-fn conservative_event_explains_only_losses_of_the_named_sender_or_sequencer() {
-    let explains = |named, sender, ordered| {
-        let h = removal_without_repair(&[named]);
-        explains_loss(&h, h.entries.len() - 2, sender, ordered)
-    };
-    assert!(explains(B, B, false));
-    assert!(explains(A, C, true));
-    assert!(!explains(A, C, false));
-    assert!(!explains(B, C, true));
 }
 
 #[test]

@@ -45,7 +45,7 @@ exemptions! {
     LostSuspicion = "lost-suspicion",
     /// A survivor raised `FlushIncomplete`: it may lack the last multicasts of a departed member.
     FlushIncompleteReported = "unknown-tail",
-    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
+    /// The receivers keep no copies, so survivors cannot repair a tail.
     NoTailRepair = "no-tail-repair-with-nakack4",
     /// The last messages that a departed sequencer had ordered were lost, and an event reported the
     /// loss.
@@ -108,28 +108,4 @@ impl fmt::Display for Exemption {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the anchor that Markdown renderers derive from a heading.
-    fn anchor(heading: &str) -> String {
-        let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
-        kept.collect::<String>().to_lowercase().replace(' ', "-")
-    }
-
-    #[test]
-    fn every_exemption_is_documented() {
-        let pages = concat!(
-            include_str!("../../../../docs/reference/guarantees.md"),
-            include_str!("../../../../docs/reference/compatibility.md"),
-        );
-        let headings = pages.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
-        let cases = pages.lines().filter_map(|line| line.strip_prefix("- **")?.split_once(".**"));
-        let names = headings.map(|(_, name)| name).chain(cases.map(|(name, _)| name));
-        let anchors: Vec<String> = names.map(anchor).collect();
-        for exemption in Exemption::ALL {
-            let n = anchors.iter().filter(|a| *a == exemption.anchor()).count();
-            assert_eq!(n, 1, "exactly one limit or case must be named {exemption}");
-        }
-    }
-}
+mod tests;
