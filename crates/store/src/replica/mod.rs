@@ -1,6 +1,7 @@
 //! The task of a replica. It owns the storage, runs a Raft node while it holds a copy, and serves the
 //! calls of other members.
 
+mod error;
 mod leader;
 mod lineage;
 mod log;
@@ -21,6 +22,7 @@ use openraft::Membership;
 use rgroups_wire::Uuid;
 use tokio::sync::mpsc;
 
+use self::error::{Refusal, ReplicaError};
 use self::leader::Completion;
 use self::node::RaftNode;
 use self::transfers::Transfers;
@@ -36,13 +38,12 @@ use crate::message::{
 };
 use crate::state::Snapshot;
 use crate::storage::{Meta, Storage, Stored, Write};
-use crate::{Medium, Notice, ReplicaConfig, StoreId, Time, runtime};
+use crate::{Notice, ReplicaConfig, StoreId, Time, runtime};
 
 /// The number of entries by which a replica may lag and still count as caught up.
 pub(crate) const CAUGHT_UP: u64 = 250;
 
-/// The error is a failure of the storage or of Raft, after which the replica gives up.
-type Result<T> = std::result::Result<T, String>;
+type Result<T, E = ReplicaError> = std::result::Result<T, E>;
 
 pub(crate) type ElectionCallback = Box<dyn FnOnce(Option<(Uuid, u64)>) + Send>;
 
@@ -74,6 +75,10 @@ pub(crate) struct Responder {
 impl Responder {
     pub(crate) fn respond(self, cx: &Context, response: Response) {
         cx.send(self.to, self.lane, Message::Response(self.id, response));
+    }
+
+    fn refuse(self, cx: &Context, refusal: &Refusal) {
+        self.respond(cx, Response::Refused(refusal.to_string()));
     }
 }
 
@@ -129,14 +134,14 @@ pub(crate) fn spawn(
         let opened = replica.open().await;
         if opened.is_ok() {
             replica.cx.notify(Notice::Started(Ok(())));
-            if let Err(why) = replica.run(&mut inputs).await {
-                replica.fail(why);
+            if let Err(error) = replica.run(&mut inputs).await {
+                replica.fail(error);
             }
         }
         drop(inputs);
         replica.close().await;
-        if opened.is_err() {
-            replica.cx.notify(Notice::Started(opened));
+        if let Err(error) = opened {
+            replica.cx.notify(Notice::Started(Err(error.to_string())));
         }
         replica.cx.submit(Input::ReplicaStopped);
     });
@@ -147,23 +152,23 @@ impl Replica {
     async fn open(&mut self) -> Result<()> {
         let (storage, mut stored) = Storage::open(&self.config.medium).await?;
         self.storage = storage;
-        let place = match &self.config.medium {
-            Medium::Directory(path) => format!("the data directory {}", path.display()),
-            _ => "the simulated disk".to_owned(),
-        };
         match stored.meta.take() {
             None => self.reset(self.meta.id, None, false).await?,
             Some(meta) if meta.cluster == self.meta.cluster => self.meta = meta,
             Some(Meta { cluster, .. }) => {
-                return Err(format!("cannot use {place}: it belongs to the cluster {cluster:?}"));
+                return Err(self.unusable(ReplicaError::OtherCluster { cluster }));
             }
         }
         if self.meta.has_copy {
-            self.start(stored).await.map_err(|why| format!("cannot use {place}: {why}"))?;
+            self.start(stored).await.map_err(|cause| self.unusable(cause))?;
         } else {
             self.cx.network().peers.store.clone_from(&self.meta.store);
         }
         self.announce()
+    }
+
+    fn unusable(&self, cause: ReplicaError) -> ReplicaError {
+        ReplicaError::Unusable { medium: self.config.medium.clone(), cause: Box::new(cause) }
     }
 
     async fn close(&mut self) {
@@ -173,9 +178,10 @@ impl Replica {
         let _ = self.storage.write(vec![Write::Close]).await;
     }
 
-    fn fail(&self, why: String) {
-        let why = self.storage.failure().map_or(why, str::to_owned);
-        self.cx.notify(Notice::StorageFailed(why));
+    fn fail(&self, error: ReplicaError) {
+        // A failed write also stops Raft, whose error says less.
+        let cause = self.storage.failure().map_or(error, ReplicaError::Storage);
+        self.cx.notify(Notice::StorageFailed(cause.to_string()));
         let store = self.cx.network().peers.store.clone();
         self.cx.announce(self.describe(Holding::Failed(store)));
     }
@@ -291,16 +297,13 @@ impl Replica {
         let Some(original) = peers.duplicate(self.meta.id, now) else { return Ok(()) };
         // The failure must not count as one of the other replica.
         self.meta.id = new_id();
-        Err(format!(
-            "its data directory and that of {:?} are copies of each other; start it with an empty one",
-            original.info.node.name
-        ))
+        Err(ReplicaError::CopiedDirectory { original: original.info.node.name.clone() })
     }
 
     /// Does the periodic work of the Raft node, and tells the peers what this replica holds.
     fn announce(&mut self) -> Result<()> {
-        if let Some(why) = self.storage.failure() {
-            return Err(why.to_owned());
+        if let Some(error) = self.storage.failure() {
+            return Err(ReplicaError::Storage(error));
         }
         let holding = match (&mut self.node, &self.meta.store) {
             (Some(node), _) => {
@@ -328,11 +331,11 @@ impl Replica {
     }
 
     async fn write(&self, writes: Vec<Write>) -> Result<()> {
-        self.storage.write(writes).await.map_err(|error| error.to_string())
+        self.storage.write(writes).await.map_err(ReplicaError::Storage)
     }
 
     async fn start(&mut self, stored: Stored) -> Result<()> {
-        let identity = self.meta.store.clone().ok_or("it has a log, but no store")?;
+        let identity = self.meta.store.clone().ok_or(ReplicaError::LogWithoutStore)?;
         let id = (self.meta.id, identity);
         self.node = Some(RaftNode::start(&self.cx, &self.inputs, id, &self.storage, stored).await?);
         self.had_majority_at = self.cx.now();
@@ -354,14 +357,14 @@ impl Replica {
         // The other founders accept the request for their vote only after this announcement.
         self.announce()?;
         let Some(node) = &self.node else { return Ok(()) };
-        node.raft.initialize(voters).await.map_err(|error| error.to_string())
+        node.raft.initialize(voters).await.map_err(ReplicaError::raft)
     }
 
     /// Stops the Raft node, and returns its state.
     async fn stop_node(&mut self) -> Result<Option<Snapshot>> {
         let Some(mut node) = self.node.take() else { return Ok(None) };
         node.stop().await;
-        node.fullest_copy().map(Some)
+        Ok(Some(node.fullest_copy()?))
     }
 
     async fn retire(&mut self, copy: Snapshot, successor: StoreId) -> Result<()> {
@@ -428,10 +431,10 @@ impl Replica {
         let vote = Vote::new(1, id);
         let first = LogId::new(vote.leader_id, 1);
         let membership = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]));
-        let membership = StoredMembership::new(Some(first), membership.map_err(|e| e.to_string())?);
+        let membership = StoredMembership::new(Some(first), membership.map_err(ReplicaError::raft)?);
         let meta = SnapshotMeta { last_log_id: Some(first), last_membership: membership };
         let snapshot = Snapshot { identity: identity.clone(), state: state.clone() };
-        machine::write_chunks(&self.storage, snapshot).await.map_err(|error| error.to_string())?;
+        machine::write_chunks(&self.storage, snapshot).await?;
         let reset = Write::Reset(self.meta.clone());
         self.write(vec![
             reset,
@@ -457,10 +460,10 @@ impl Replica {
                 }
                 match self.pass_to_raft(store, request, responder) {
                     Ok(()) => return Ok(()),
-                    Err(why) => Err(why),
+                    Err(refusal) => Err(refusal),
                 }
             }
-            Request::Raft(..) => Err("it is another replica".into()),
+            Request::Raft(..) => Err(Refusal::OtherReplica),
             Request::Upload { index, chunk, is_backup } => {
                 // The leader's own quota bounds its snapshot.
                 let quota = if is_backup { self.config.quota } else { u64::MAX };
@@ -468,27 +471,30 @@ impl Replica {
             }
             Request::Download { index, is_retired } => {
                 let source = || match &self.node {
-                    _ if is_retired => self.retired.clone().ok_or("it has retired no store".into()),
-                    Some(node) => node.fullest_copy(),
-                    None => Err("it holds no copy".into()),
+                    _ if is_retired => self.retired.clone().ok_or(Refusal::NothingRetired),
+                    Some(node) => node.fullest_copy().map_err(Refusal::UnreadableLog),
+                    None => Err(Refusal::NoCopy),
                 };
                 self.transfers.download((from, index), source, now)
             }
             Request::Recover(_) if self.cx.network().peers.has_majority(now) => {
-                Err("it reaches a majority of the voters".into())
+                Err(Refusal::HasMajority)
             }
             Request::Recover(store)
                 if self.meta.store.as_ref().is_some_and(|own| own.id != store) =>
             {
-                Err("it belongs to another store".into())
+                Err(Refusal::OtherStore)
             }
             Request::Recover(_) => Ok(self.succeed(None).await?),
             Request::Restore => match self.transfers.finish_upload(from) {
                 Ok(backup) => Ok(self.succeed(Some(backup)).await?),
-                Err(why) => Err(why),
+                Err(refusal) => Err(refusal),
             },
         };
-        responder.respond(&self.cx, response.unwrap_or_else(Response::Refused));
+        match response {
+Ok(response) => responder.respond(&self.cx, response),
+Err(refusal) => responder.refuse(&self.cx, &refusal),
+}
         Ok(())
     }
 
@@ -518,9 +524,9 @@ impl Replica {
         store: StoreId,
         request: RaftRequest,
         responder: Responder,
-    ) -> Result<()> {
+    ) -> Result<(), Refusal> {
         let node = self.node.as_ref().filter(|node| node.identity.id == store);
-        let raft = node.ok_or("it holds no copy of this store")?.raft.clone();
+        let raft = node.ok_or(Refusal::NoCopyOfStore)?.raft.clone();
         let state = match request {
             RaftRequest::Install(..) => self.transfers.finish_upload(responder.to)?.state,
             _ => Default::default(),
@@ -542,8 +548,10 @@ impl Replica {
                     raft.install_full_snapshot(vote, snapshot).await.ok().map(Response::Installed)
                 }
             };
-            let stopped = || Response::Refused("its Raft node has stopped".into());
-            responder.respond(&cx, response.unwrap_or_else(stopped));
+            match response {
+Some(response) => responder.respond(&cx, response),
+None => responder.refuse(&cx, &Refusal::RaftStopped),
+}
         });
         Ok(())
     }

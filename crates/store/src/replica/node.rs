@@ -1,6 +1,7 @@
 //! A replica's Raft node for one store.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use openraft_rt::Instant as _;
 use openraft_rt::watch::WatchReceiver;
 use tokio::sync::mpsc;
 
+use super::error::ReplicaError;
 use super::leader::{Completion, Leader};
 use super::log::Log;
 use super::machine::{Machine, apply_entry};
@@ -52,7 +54,7 @@ pub(super) struct RaftNode {
     abandoned: Option<Vote>,
 }
 
-pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
+pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, ReplicaError> {
     let election = config.election_timeout.as_millis() as u64;
     let config = openraft::Config {
         heartbeat_interval: config.heartbeat_interval().as_millis() as u64,
@@ -73,7 +75,7 @@ pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         backoff: Some(format!("10ms 20ms ...{}ms", election / 5)),
         ..openraft::Config::default()
     };
-    config.validate().map_err(|error| error.to_string())
+    config.validate().map_err(ReplicaError::raft)
 }
 
 impl RaftNode {
@@ -83,7 +85,7 @@ impl RaftNode {
         (id, identity): (NodeId, Identity),
         storage: &Storage,
         stored: Stored,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ReplicaError> {
         let log = Log::new(storage.clone(), stored.vote, stored.purged, stored.log);
         let is_established = stored.snapshot.is_some() || log.has_commands();
         let machine =
@@ -91,7 +93,7 @@ impl RaftNode {
         let transport = Transport { cx: Arc::clone(cx), identity: identity.clone() };
         let config = Arc::new(raft_config(&cx.config)?);
         let raft = Raft::new(id, config, transport, log.clone(), machine.clone()).await;
-        let raft = raft.map_err(|error| error.to_string())?;
+        let raft = raft.map_err(ReplicaError::raft)?;
         let (mut changes, replica) = (raft.server_metrics(), inputs.clone());
         runtime::spawn(async move {
             while changes.changed().await.is_ok() && replica.send(ReplicaInput::Review).is_ok() {}
@@ -124,13 +126,13 @@ impl RaftNode {
 
     /// Returns the state with all entries of the log, or with the committed ones at an active leader.
     /// Any entry may have been acknowledged without this replica's knowledge.
-    pub(super) fn fullest_copy(&self) -> Result<Snapshot, String> {
+    pub(super) fn fullest_copy(&self) -> io::Result<Snapshot> {
         let applied = self.machine.applied();
         let mut state = applied.state.clone();
         if !self.leader.as_ref().is_some_and(|leader| leader.is_active) {
             let next = applied.meta.last_log_id.map_or(0, |id| id.index + 1);
             for entry in self.log.entries(next..) {
-                apply_entry(&mut state, &entry, &mut Vec::new()).map_err(|e| e.to_string())?;
+                apply_entry(&mut state, &entry, &mut Vec::new())?;
             }
         }
         Ok(Snapshot { identity: self.identity.clone(), state })
@@ -169,9 +171,9 @@ impl RaftNode {
         &mut self,
         config: &ReplicaConfig,
         epochs: &mut u64,
-    ) -> Result<CopyInfo, String> {
+    ) -> Result<CopyInfo, ReplicaError> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        metrics.running_state.as_ref().map_err(ToString::to_string)?;
+        metrics.running_state.clone().map_err(ReplicaError::raft)?;
         let now = self.cx.now();
         self.is_established = self.is_established || self.log.has_commands();
         self.update_epoch(&metrics, config, epochs, now);

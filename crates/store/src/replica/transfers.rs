@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rgroups_wire::Uuid;
 
+use super::error::Refusal;
 use crate::Time;
 use crate::message::Response;
 use crate::state::{Decoder, Encoder, Snapshot};
@@ -30,8 +31,6 @@ enum Direction {
 #[derive(Debug, Default)]
 pub(super) struct Transfers(BTreeMap<Uuid, Transfer>);
 
-const INTERRUPTED: &str = "the transfer was interrupted";
-
 impl Transfers {
     fn take(&mut self, member: Uuid, index: u64) -> Option<Direction> {
         let transfer = self.0.remove(&member)?;
@@ -48,35 +47,35 @@ impl Transfers {
         chunk: &[u8],
         quota: u64,
         now: Time,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, Refusal> {
         let mut decoder = match self.take(member, index) {
             _ if index == 0 => Decoder::default(),
             Some(Direction::Upload(decoder)) => decoder,
-            _ => return Err(INTERRUPTED.into()),
+            _ => return Err(Refusal::Interrupted),
         };
-        decoder.push(chunk).map_err(|why| format!("the backup is invalid: {why}"))?;
+        decoder.push(chunk)?;
         if decoder.state_bytes() > quota {
-            return Err(format!("the backup exceeds its store quota of {quota} bytes"));
+            return Err(Refusal::QuotaExceeded { quota });
         }
         self.keep(member, index, Direction::Upload(decoder), now);
         Ok(Response::Uploaded)
     }
 
-    pub(super) fn finish_upload(&mut self, member: Uuid) -> Result<Snapshot, String> {
+    pub(super) fn finish_upload(&mut self, member: Uuid) -> Result<Snapshot, Refusal> {
         match self.0.remove(&member).map(|transfer| transfer.direction) {
             Some(Direction::Upload(decoder)) => {
-                decoder.finish().map_err(|why| format!("the backup is invalid: {why}"))
+                decoder.finish().map_err(Refusal::InvalidBackup)
             }
-            _ => Err(INTERRUPTED.into()),
+            _ => Err(Refusal::Interrupted),
         }
     }
 
     pub(super) fn download(
         &mut self,
         (member, index): (Uuid, u64),
-        source: impl FnOnce() -> Result<Snapshot, String>,
+        source: impl FnOnce() -> Result<Snapshot, Refusal>,
         now: Time,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, Refusal> {
         let (mut encoder, end) = match self.take(member, index) {
             _ if index == 0 || index == u64::MAX => {
                 let snapshot = source()?;
@@ -84,7 +83,7 @@ impl Transfers {
                 (Encoder::new(snapshot), end)
             }
             Some(Direction::Download(encoder, end)) => (encoder, end),
-            _ => return Err(INTERRUPTED.into()),
+            _ => return Err(Refusal::Interrupted),
         };
         let Some(chunk) = encoder.next().filter(|_| index != u64::MAX) else { return Ok(end) };
         self.keep(member, index, Direction::Download(encoder, end), now);

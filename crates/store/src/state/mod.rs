@@ -20,7 +20,7 @@ pub(crate) use self::history::History;
 use self::locks::Locks;
 use self::maps::{ENTRY_OVERHEAD, Maps};
 pub(crate) use self::maps::{Entries, Expiry, page};
-pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot};
+pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot, SnapshotError};
 use crate::api::{
     Acquire, Change, CounterAction, Execute, Lifetime, LockKind, LockName, MapAction, Outcome,
     Rejection,

@@ -86,6 +86,19 @@ impl Iterator for Encoder {
     }
 }
 
+/// Why bytes are not a snapshot. Offsets count from the start of the encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SnapshotError {
+    #[error("it is not a store snapshot of a supported version")]
+    UnknownFormat,
+    #[error("the part at byte {offset} is damaged")]
+    Damaged { offset: usize },
+    #[error("other data follows its end at byte {offset}")]
+    TrailingData { offset: usize },
+    #[error("it is truncated after byte {offset}")]
+    Truncated { offset: usize },
+}
+
 /// Rebuilds a snapshot from the pieces of its encoding.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
@@ -107,12 +120,12 @@ enum Phase {
 
 impl Decoder {
     /// Adds the next bytes. After an error, the decoder must be dropped.
-    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.buffer.put_slice(bytes);
         if let Phase::Magic = self.phase {
             let len = self.buffer.len().min(MAGIC.len());
             if self.buffer[..len] != MAGIC[..len] {
-                return Err("it is not a store snapshot of a supported version".into());
+                return Err(SnapshotError::UnknownFormat);
             }
             if len < MAGIC.len() {
                 return Ok(());
@@ -124,13 +137,12 @@ impl Decoder {
         while let Some(mut header) = self.buffer.get(..HEADER) {
             let (len, checksum) = (header.get_u32() as usize, header.get_u32());
             let Some(bytes) = self.buffer[HEADER..].get(..len) else { break };
-            let offset = self.offset;
-            let damaged = || format!("the part at byte {offset} is damaged");
+            let damaged = SnapshotError::Damaged { offset: self.offset };
             if crc32fast::hash(bytes) != checksum {
-                return Err(damaged());
+                return Err(damaged);
             }
-            let part = decode(bytes).ok_or_else(damaged)?;
-            self.phase = self.add(part).ok_or_else(damaged)?;
+            let part = decode(bytes).ok_or(damaged)?;
+            self.phase = self.add(part).ok_or(damaged)?;
             self.buffer.advance(HEADER + len);
             self.offset += HEADER + len;
             self.parts += 1;
@@ -165,11 +177,11 @@ impl Decoder {
         }
     }
 
-    pub(crate) fn finish(self) -> Result<Snapshot, String> {
+    pub(crate) fn finish(self) -> Result<Snapshot, SnapshotError> {
         match self.phase {
             Phase::Ended(snapshot) if self.buffer.is_empty() => Ok(snapshot),
-            Phase::Ended(_) => Err(format!("other data follows its end at byte {}", self.offset)),
-            _ => Err(format!("it is truncated after byte {}", self.offset + self.buffer.len())),
+            Phase::Ended(_) => Err(SnapshotError::TrailingData { offset: self.offset }),
+            _ => Err(SnapshotError::Truncated { offset: self.offset + self.buffer.len() }),
         }
     }
 }
@@ -183,6 +195,6 @@ mod tests {
         let mut magic = MAGIC.to_vec();
         assert_eq!(Decoder::default().push(&magic), Ok(()));
         *magic.last_mut().unwrap() += 1;
-        assert!(Decoder::default().push(&magic).unwrap_err().contains("supported version"));
+        assert_eq!(Decoder::default().push(&magic), Err(SnapshotError::UnknownFormat));
     }
 }

@@ -31,7 +31,7 @@ fn repeated_request_is_applied_once() {
     assert_eq!(results, [1, 2, 1, 3].map(|value| Ok(Outcome::Counter(value))));
 }
 
-fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
+fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
     let mut decoder = Decoder::default();
     bytes.chunks(70_001).try_for_each(|piece| decoder.push(piece))?;
     decoder.finish()

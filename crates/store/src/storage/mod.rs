@@ -76,7 +76,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Opens the storage and reads it. The error says what failed, and where.
-    pub(crate) async fn open(medium: &Medium) -> Result<(Self, Stored), String> {
+    pub(crate) async fn open(medium: &Medium) -> io::Result<(Self, Stored)> {
         let (sender, jobs) = mpsc::unbounded_channel();
         let storage = Self { jobs: Some(sender), failure: Arc::default() };
         let failure = Arc::clone(&storage.failure);
@@ -91,16 +91,16 @@ impl Storage {
                         let _ = sender.send(Ok(stored));
                         write_blocking(database, jobs, &failure);
                     }
-                    Err(why) => drop(sender.send(Err(why))),
+                    Err(why) => drop(sender.send(Err(io::Error::other(why)))),
                 };
                 let thread = std::thread::Builder::new().name("rgroups disk".into()).spawn(work);
-                thread.map_err(|error| format!("failed to start the disk thread: {error}"))?;
-                let stored = opened.await.map_err(|_| "the disk thread has panicked".to_owned())?;
+                thread.map_err(|error| io::Error::other(format!("failed to start the disk thread: {error}")))?;
+                let stored = opened.await.map_err(|_| io::Error::other("the disk thread has panicked"))?;
                 Ok((storage, stored?))
             }
             #[cfg(feature = "testing")]
             Medium::Simulated(disk) => {
-                let (database, stored) = disk.open()?;
+                let (database, stored) = disk.open().map_err(io::Error::other)?;
                 crate::runtime::spawn(disk.clone().write(database, jobs, failure));
                 Ok((storage, stored))
             }
@@ -108,8 +108,8 @@ impl Storage {
     }
 
     /// Returns why a write has failed.
-    pub(crate) fn failure(&self) -> Option<&str> {
-        self.failure.get().map(String::as_str)
+    pub(crate) fn failure(&self) -> Option<io::Error> {
+        self.failure.get().map(|why| io::Error::other(why.as_str()))
     }
 
     pub(crate) fn is_durable(&self) -> bool {
