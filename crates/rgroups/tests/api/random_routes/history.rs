@@ -206,17 +206,32 @@ impl History {
     /// Returns whether the state of `reader` lacks a message of `publisher` and has a later one.
     /// Limit: incomplete state provider.
     ///
-    /// Messages whose calls overlap can have either order. In particular, `publish_and_wait` sends its
-    /// message long before it returns.
-    pub(super) fn state_has_hole(&self, reader: usize, publisher: Address) -> bool {
-        let reader = &self.readers[reader];
+    /// A message that the reader gets after the state was only in flight, so the run must have ended.
+    pub(super) fn state_has_hole(&self, reader: &Reader, publisher: Address) -> bool {
         let (included, missing): (Vec<_>, Vec<_>) = self
             .messages
             .iter()
             .filter(|message| message.route == reader.route && !message.is_refused)
             .filter(|message| self.is_listed(message.sender, &[publisher]))
+            .filter(|message| !reader.has_read(message.id, NEVER))
             .partition(|message| reader.has_in_state(message.id));
-        missing.iter().any(|message| included.iter().any(|other| !other.precedes(message)))
+        missing
+            .iter()
+            .any(|message| included.iter().any(|other| self.was_sent_before(message, other)))
+    }
+
+    /// Returns whether a publisher sent `message` before `other`.
+    ///
+    /// The ends of their calls do not tell, because `publish_and_wait` returns long after it has sent
+    /// its message. A reader of both has seen the order. Without one, the earlier call counts as first.
+    fn was_sent_before(&self, message: &Message, other: &Message) -> bool {
+        for reader in &self.readers {
+            let position = |id| reader.reads.iter().position(|(_, read)| *read == id);
+            if let (Some(first), Some(second)) = (position(message.id), position(other.id)) {
+                return first < second;
+            }
+        }
+        message.start < other.start
     }
 
     pub(super) fn print(&self) {

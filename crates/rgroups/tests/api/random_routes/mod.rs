@@ -8,6 +8,7 @@ mod filter;
 mod history;
 mod oracles;
 mod scenario;
+mod state_gaps;
 mod subscriber;
 
 use crate::simulated::setting;

@@ -33,6 +33,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             check_order(history, reader, report);
             check_total_order(history, reader, report);
             check_losses(history, reader, report);
+            check_state_gaps(history, reader, report);
             check_backlog(history, reader, report);
         }
     }
@@ -148,6 +149,17 @@ fn check_losses(history: &History, reader: &Reader, report: &mut Report) {
         report.expect("loss-has-gap", has_gap, || {
             format!("{reader} missed {message} in {period:?}; its gaps: {:?}", reader.gaps)
         });
+    }
+}
+
+/// Requires that the state has a hole if the subscription reports one.
+pub(super) fn check_state_gaps(history: &History, reader: &Reader, report: &mut Report) {
+    for (time, gap) in &reader.gaps {
+        if let Gap::MissingFromState { from } = gap {
+            report.expect("gap-has-cause", history.state_has_hole(reader, *from), || {
+                format!("{reader} reported {gap:?} at {time:?}, but its state has no hole")
+            });
+        }
     }
 }
 

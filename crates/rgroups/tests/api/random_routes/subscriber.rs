@@ -197,10 +197,8 @@ impl Subscriber {
             Gap::Separated => ("gap: separated", app.is_after_fault()),
             Gap::MemberLost { .. } => ("gap: member lost", app.is_after_fault()),
             Gap::Dropped { .. } => ("gap: dropped", app.may_lose_messages()),
-            Gap::MissingFromState { from } => {
-                let has_hole = app.shared().history.state_has_hole(self.worker.reader, from);
-                ("gap: missing from state", has_hole && app.may_lose_messages())
-            }
+            // The oracles also require a hole in the state, which only the whole history shows.
+            Gap::MissingFromState { .. } => ("gap: missing from state", app.may_lose_messages()),
             _ => ("gap: other", false),
         };
         app.count(situation);
