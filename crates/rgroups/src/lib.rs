@@ -99,6 +99,7 @@ pub mod protocol;
 pub mod security;
 mod services;
 pub mod streamable;
+mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod types;

@@ -85,7 +85,8 @@ fn discard(payload: Box<dyn Any + Send>) -> String {
     message
 }
 
-fn message(payload: &(dyn Any + Send)) -> String {
+/// Returns the message in a panic's payload.
+pub(crate) fn message(payload: &(dyn Any + Send)) -> String {
     if let Some(text) = payload.downcast_ref::<String>() {
         return text.clone();
     }

@@ -192,6 +192,9 @@ impl Engine {
             self.review(now);
         }
         let client = self.client.advance(now, &self.status);
+        if let Some(scope) = self.cx.host.check_scope() {
+            self.client.check_invariants(scope, now);
+        }
         self.advance_leave(now);
         self.flush(now).into_iter().chain(client).fold(self.next_tick, Time::min)
     }

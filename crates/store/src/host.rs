@@ -30,6 +30,21 @@ pub trait Host: Debug + Send + Sync {
 
     /// Handles a notice. It precedes the results of operations that depend on it.
     fn notify(&self, notice: Notice);
+
+    /// Returns which invariants the store checks after each turn, if any. A violation makes the
+    /// store's future panic. The checks visit every lock, so only tests enable them.
+    fn check_scope(&self) -> Option<CheckScope> {
+        None
+    }
+}
+
+/// Selects the invariants that the store [checks](Host::check_scope).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckScope {
+    /// Those that hold after every turn.
+    Turn,
+    /// Also those that hold when no fault or operation has occurred for a minute.
+    AtRest,
 }
 
 /// An outgoing datagram. Those of bulk traffic are smaller than 1 KB.

@@ -8,6 +8,7 @@ const CORE: &[&str] = &["types", "stack", "protocols", "services", "plan", "node
 
 /// The modules of `rgroups`, likewise.
 const LIBRARY: &[&str] = &[
+    "sync",
     "coop",
     "panic",
     "log",

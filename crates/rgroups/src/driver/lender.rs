@@ -8,14 +8,17 @@
 //! enough to be worth a thread.
 
 use super::member::{Member, Sockets, TurnSummary};
+#[cfg(test)]
+use crate::driver::mutant::Mutant;
+use crate::sync::{Condvar, Mutex, MutexGuard};
 use rgroups_core::Time;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
 /// The interval at which the thread checks on a lent member.
-const TICK: Duration = Duration::from_millis(10);
+pub(super) const TICK: Duration = Duration::from_millis(10);
 /// The number of ticks with work but without a turn of the task that count as a stall.
 const STALL_TICKS: u8 = 2;
 /// The time without a request of the application after which the thread takes the member back.
@@ -150,6 +153,10 @@ impl Lender {
             && loan.is_active()
         {
             loan.status = Status::Recalled;
+            #[cfg(test)]
+            if Mutant::RecallNotSignalled.is_active() {
+                return;
+            }
             self.standby.notify_one();
         }
     }

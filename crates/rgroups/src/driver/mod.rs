@@ -14,6 +14,8 @@ mod history;
 #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix lends a member to a runtime"))]
 mod lender;
 mod member;
+#[cfg(test)]
+pub(crate) mod mutant;
 mod pending;
 mod providers;
 mod report;

@@ -35,6 +35,12 @@ pub(crate) trait SimulatedHost: Debug + Send + Sync {
     fn open_port(&self, plan: &rgroups_core::plan::StackPlan) -> Arc<dyn SimulatedPort>;
     /// Runs a task that pauses and crashes with the host.
     fn spawn(&self, task: Task);
+    /// Like [`SimulatedHost::spawn`], for a task that reports a broken invariant by a panic.
+    #[cfg(any(feature = "store", feature = "testing"))]
+    fn spawn_checked(&self, task: Task);
+    /// Returns which invariants the host's members check, if any.
+    #[cfg(feature = "store")]
+    fn check_scope(&self) -> Option<rgroups_core::stack::invariants::Scope>;
     /// Returns the data directory at `path`.
     #[cfg(all(feature = "store", feature = "testing"))]
     fn disk(&self, path: &std::path::Path) -> rgroups_store::SimulatedDisk;

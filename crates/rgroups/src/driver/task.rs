@@ -26,7 +26,7 @@ pub(crate) fn spawn(member: &Member, runtime: &Handle) -> Option<Arc<Lender>> {
         return None;
     };
     let lender = Arc::new(Lender::default());
-    runtime.spawn(Task { lender: Arc::clone(&lender), sockets: None });
+    runtime.spawn(Task::new(Arc::clone(&lender)));
     Some(lender)
 }
 
@@ -37,10 +37,16 @@ fn watch(member: &Member) -> io::Result<AsyncFd<Arc<Registry>>> {
     Ok(unsafe { AsyncFd::register_with_interest(member.registry(), Interest::READABLE) }?)
 }
 
-struct Task {
+pub(super) struct Task {
     lender: Arc<Lender>,
     /// Registered only during a loan, so that input does not also wake the runtime otherwise.
     sockets: Option<AsyncFd<Arc<Registry>>>,
+}
+
+impl Task {
+    pub(super) fn new(lender: Arc<Lender>) -> Self {
+        Self { lender, sockets: None }
+    }
 }
 
 impl Future for Task {

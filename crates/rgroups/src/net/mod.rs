@@ -399,6 +399,12 @@ impl Net {
 
     /// Blocks until a socket is ready, the waker is called, or `timeout` elapses.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
+        #[cfg(all(test, unix))]
+        if let Datagrams::Simulated(port) = &self.datagrams
+            && crate::sync::explorer::is_active()
+        {
+            return crate::sync::explorer::wait(port.wakeup().notified(), timeout);
+        }
         if let Datagrams::Udp(udp) = &mut self.datagrams {
             udp.assume_watched_readable();
         }

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::checks::{self, CheckedMember};
 use super::network::Network;
 use super::port::Port;
 use crate::driver::Member;
@@ -185,14 +186,27 @@ impl SimulatedHost for Host {
         Host::spawn(self, task);
     }
 
+    fn spawn_checked(&self, task: Task) {
+        Host::spawn(
+            self,
+            checks::supervise(Arc::clone(&self.network), Arc::clone(&self.name), task),
+        );
+    }
+
+    #[cfg(feature = "store")]
+    fn check_scope(&self) -> Option<rgroups_core::stack::invariants::Scope> {
+        self.network.checks.scope()
+    }
+
     #[cfg(feature = "store")]
     fn disk(&self, path: &std::path::Path) -> rgroups_store::SimulatedDisk {
         self.state.borrow().disk.directory(path)
     }
 
-    fn drive(&self, mut member: Member, port: Arc<dyn SimulatedPort>) {
+    fn drive(&self, member: Member, port: Arc<dyn SimulatedPort>) {
         let clock = self.clock();
-        Host::spawn(self, async move {
+        let mut member = CheckedMember::new(member, &self.network);
+        self.spawn_checked(Box::pin(async move {
             while let Some(deadline) = member.simulated_turn() {
                 match deadline.into_iter().chain(port.next_arrival()).min() {
                     Some(at) if at <= clock.now() => tokio::task::yield_now().await,
@@ -200,6 +214,6 @@ impl SimulatedHost for Host {
                     None => port.wakeup().notified().await,
                 }
             }
-        });
+        }));
     }
 }

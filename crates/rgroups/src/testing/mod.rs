@@ -41,6 +41,7 @@
 //! - `connect_pumped`, STATE_SOCK and `jgroups::ReplicatedMap` use threads or
 //!   sockets, and are not supported.
 
+mod checks;
 #[cfg(feature = "store")]
 mod disk;
 mod host;
@@ -121,8 +122,14 @@ impl TestNet {
 
     fn propagate_panic(&self) {
         let panics = self.0.panics.borrow().clone();
-        if let Panics::Failed { host, message } = panics {
-            panic!("a task on host {host} panicked: {message} (see TestNet::allow_panics)");
+        match panics {
+            Panics::Forbidden | Panics::Allowed => {}
+            Panics::BrokenInvariant { host, message } => {
+                panic!("a member on host {host} broke an invariant: {message}");
+            }
+            Panics::Failed { host, message } => {
+                panic!("a task on host {host} panicked: {message} (see TestNet::allow_panics)");
+            }
         }
     }
 

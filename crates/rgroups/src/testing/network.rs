@@ -19,6 +19,7 @@ use rgroups_sim::network::{self as model, Link};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::checks::Checks;
 use crate::watch::Watch;
 
 /// The first port of UDP transports, and the number of ports that they use in turn.
@@ -32,6 +33,7 @@ const RECEIVE_BUFFER: usize = 8_000_000;
 pub(super) struct Network {
     pub(super) origin: Instant,
     pub(super) panics: Watch<Panics>,
+    pub(super) checks: Checks,
     state: Mutex<State>,
 }
 
@@ -41,6 +43,7 @@ pub(super) enum Panics {
     Forbidden,
     Allowed,
     Failed { host: Arc<str>, message: String },
+    BrokenInvariant { host: Arc<str>, message: String },
 }
 
 #[derive(Debug)]
@@ -124,7 +127,12 @@ impl Network {
             opened_ports: 0,
             sequence: 0,
         };
-        Self { origin, panics: Watch::new(Panics::Forbidden), state: Mutex::new(state) }
+        Self {
+            origin,
+            panics: Watch::new(Panics::Forbidden),
+            checks: Checks::default(),
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn report_panic(&self, host: &Arc<str>, message: String) {

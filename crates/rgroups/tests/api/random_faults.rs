@@ -278,6 +278,7 @@ async fn check_final_state(app: &App, channel: &Channel) {
 /// Runs the application with the given seeds, checks it, and returns its history.
 fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
     TestNet::run(network_seed, async |net| {
+        net.enable_checks();
         let observations = Arc::<Mutex<Observations>>::default();
         let app = |index: usize| App {
             net: net.clone(),
@@ -309,6 +310,8 @@ fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
         for channel in members.iter().flatten() {
             check_final_state(&apps[0], channel).await;
         }
+        net.check_at_rest().await;
+        assert_eq!(observed().violations, [] as [&str; 0]);
         std::mem::take(&mut observed().history)
     })
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::{Caller, Client, StatusTracker, select};
 use crate::message::ToLeader;
 use crate::state::{Operation, RequestId};
-use crate::{Acquire, Failure, Hold, LockLoss, Notice, Outcome, Rejection, Time};
+use crate::{Acquire, CheckScope, Failure, Hold, LockLoss, Notice, Outcome, Rejection, Time};
 
 /// The number of renewals per lease period. A member with locks renews twice as often, because
 /// the age of its last renewal shortens the outage that it can survive.
@@ -236,5 +236,29 @@ impl Client {
             self.withdraw_lock(id, why);
         }
         self.expire_at(self.locks.values().filter_map(Lock::deadline).min());
+    }
+
+    /// Panics if the locks contradict each other or the lease. Call it after [`Client::advance`].
+    pub(crate) fn check_invariants(&self, scope: CheckScope, now: Time) {
+        assert_eq!(self.holds.len(), self.locks.len(), "a hold has no lock");
+        for (id, lock) in &self.locks {
+            assert_eq!(self.holds.get(&lock.hold), Some(id), "a lock has no hold");
+            if let LockState::Held = lock.state {
+                assert!(now < self.lease.until, "a lock is held without a lease");
+                assert!(self.lease.covers_locks, "a held lock would outlast the lease");
+            }
+            if let Some(deadline) = lock.deadline() {
+                let is_scheduled = self.next_expiry.is_some_and(|at| at <= deadline);
+                assert!(is_scheduled, "no timer covers the deadline of a lock");
+            }
+        }
+        for id in self.lease.granted.keys() {
+            let state = self.locks.get(id).map(|lock| &lock.state);
+            assert!(matches!(state, Some(LockState::Waiting(_))), "nobody waits for a grant");
+        }
+        if scope == CheckScope::AtRest {
+            assert!(self.requests.is_empty(), "requests are pending at rest: {:?}", self.requests);
+            assert!(self.lease.granted.is_empty(), "a grant waits for a lease at rest");
+        }
     }
 }

@@ -431,7 +431,8 @@ impl Replica {
         let vote = Vote::new(1, id);
         let first = LogId::new(vote.leader_id, 1);
         let membership = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]));
-        let membership = StoredMembership::new(Some(first), membership.map_err(ReplicaError::raft)?);
+        let membership =
+            StoredMembership::new(Some(first), membership.map_err(ReplicaError::raft)?);
         let meta = SnapshotMeta { last_log_id: Some(first), last_membership: membership };
         let snapshot = Snapshot { identity: identity.clone(), state: state.clone() };
         machine::write_chunks(&self.storage, snapshot).await?;
@@ -492,9 +493,9 @@ impl Replica {
             },
         };
         match response {
-Ok(response) => responder.respond(&self.cx, response),
-Err(refusal) => responder.refuse(&self.cx, &refusal),
-}
+            Ok(response) => responder.respond(&self.cx, response),
+            Err(refusal) => responder.refuse(&self.cx, &refusal),
+        }
         Ok(())
     }
 
@@ -549,9 +550,9 @@ Err(refusal) => responder.refuse(&self.cx, &refusal),
                 }
             };
             match response {
-Some(response) => responder.respond(&cx, response),
-None => responder.refuse(&cx, &Refusal::RaftStopped),
-}
+                Some(response) => responder.respond(&cx, response),
+                None => responder.refuse(&cx, &Refusal::RaftStopped),
+            }
         });
         Ok(())
     }

@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::message::{CopyInfo, Holding, Identity, Leading, Seat};
 use crate::state::Snapshot;
 use crate::storage::{Storage, Stored};
-use crate::{Config, Notice, ReplicaConfig, Time, runtime};
+use crate::{CheckScope, Config, Notice, ReplicaConfig, Time, runtime};
 
 /// A snapshot is written when the log has grown by this many bytes, or by a quarter of the state if that is
 /// more.
@@ -160,6 +160,9 @@ impl RaftNode {
     /// Passes the effects of applied entries to the clients.
     pub(super) fn advance(&mut self) {
         let mut applied = self.machine.applied();
+        if self.cx.host.check_scope().is_some() {
+            applied.state.check_invariants();
+        }
         let effects = std::mem::take(&mut applied.effects);
         if let Some(leader) = &mut self.leader {
             leader.advance(effects, &applied);
@@ -297,6 +300,12 @@ impl RaftNode {
         // A seat is vacant until the change that fills it is complete.
         let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
         let mut leading = Leading { has_vacancy, ..Leading::default() };
+        let check_scope = self.cx.host.check_scope();
+        if check_scope == Some(CheckScope::AtRest) {
+            let is_settled = !self.is_changing && is_committed && sets.len() == 1;
+            assert!(is_settled, "the voters are changing at rest: {seats:?}");
+            assert_eq!(seats.next_step(), None, "a step is due at rest: {seats:?}");
+        }
         if self.is_changing || !is_committed || now < self.hold_until {
             return leading;
         }
@@ -314,6 +323,9 @@ impl RaftNode {
         // A replica of the view that is silent for the moment may yet take over a seat.
         let hears_view = self.cx.network().peers.hears_view(now);
         leading.released = seats.released(step.is_none() && hears_view);
+        if check_scope.is_some() {
+            seats.check_invariants(step.as_ref(), &leading.released);
+        }
         match step {
             None | Some(Step::Wait) => {}
             Some(Step::AddLearner(id, node)) => {

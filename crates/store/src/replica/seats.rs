@@ -200,4 +200,34 @@ impl Seats {
         let standbys = self.standbys.iter().filter(|standby| !self.learners.contains(&standby.id));
         voters.chain(standbys).filter(|r| r.is_leaving()).map(|r| r.id).collect()
     }
+
+    /// Panics if it is unsafe to make `step` and to let the `released` replicas stop.
+    pub(super) fn check_invariants(&self, step: Option<&Step>, released: &[NodeId]) {
+        let voter = |id: NodeId| self.voters.iter().find(|voter| voter.id == id);
+        let standby = |id: NodeId| self.standbys.iter().find(|standby| standby.id == id);
+        assert!(self.learners.len() <= 1, "several standbys receive a copy: {self:?}");
+        for &id in released {
+            assert!(!self.learners.contains(&id), "a learner is released: {self:?}");
+            assert!(voter(id).is_none() || step.is_none(), "a voter is released early: {self:?}");
+        }
+        let Some(step) = step else { return };
+        let is_safe = match *step {
+            Step::AddLearner(id, _) => standby(id).is_some() && voter(id).is_none(),
+            Step::RemoveLearner(id) => self.learners.contains(&id) && voter(id).is_none(),
+            Step::Promote(id) => {
+                let matched = standby(id).and_then(|standby| standby.matched);
+                self.learners.contains(&id) && matched >= Some(self.caught_up)
+            }
+            Step::Demote(id) => {
+                let is_surplus = self.voters.len() > self.target;
+                let may_go = voter(id).is_some_and(|voter| is_surplus || voter.is_leaving());
+                may_go && id != self.leader && self.keeps_majority_without(id)
+            }
+            Step::Transfer(id) => {
+                id != self.leader && voter(id).is_some_and(|voter| voter.is_reachable)
+            }
+            Step::Wait => !self.learners.is_empty(),
+        };
+        assert!(is_safe, "the step {step:?} is unsafe: {self:?}");
+    }
 }

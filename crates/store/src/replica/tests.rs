@@ -88,3 +88,11 @@ fn failures_never_shrink_the_set_and_never_make_it_less_durable() {
     seats.voters.append(&mut seats.standbys);
     assert_eq!(seats.next_step(), Some(Step::Demote(3)));
 }
+
+#[test]
+#[should_panic(expected = "the step Demote(2) is unsafe")]
+fn demotion_that_loses_the_majority_fails_the_check() {
+    let seats = seats(2, &[Health::Good, Health::Good, Health::Gone]);
+    seats.check_invariants(Some(&Step::Demote(3)), &[]);
+    seats.check_invariants(Some(&Step::Demote(2)), &[]);
+}

@@ -63,9 +63,7 @@ impl Transfers {
 
     pub(super) fn finish_upload(&mut self, member: Uuid) -> Result<Snapshot, Refusal> {
         match self.0.remove(&member).map(|transfer| transfer.direction) {
-            Some(Direction::Upload(decoder)) => {
-                decoder.finish().map_err(Refusal::InvalidBackup)
-            }
+            Some(Direction::Upload(decoder)) => decoder.finish().map_err(Refusal::InvalidBackup),
             _ => Err(Refusal::Interrupted),
         }
     }

@@ -143,4 +143,34 @@ impl Locks {
             waiting: lock.queue.len() as u32,
         }
     }
+
+    /// Panics if the table contradicts its indexes, the open sessions or the log time `now`.
+    pub(super) fn check_invariants(&self, now: u64, is_open: impl Fn(SessionId) -> bool) {
+        let mut requests = BTreeMap::new();
+        let mut tokens = BTreeSet::new();
+        for (name, lock) in &self.table {
+            let permits = lock.permits as usize;
+            assert!(lock.holders.len() <= permits, "{name:?} has more holders than permits");
+            if !self.granting {
+                assert!(lock.holders.is_empty(), "{name:?} is held before grants are enabled");
+            } else if lock.queue.is_empty() {
+                assert!(!lock.holders.is_empty(), "{name:?} is unused, but still listed");
+            } else {
+                assert_eq!(lock.holders.len(), permits, "{name:?} has a waiter and a free permit");
+            }
+            for (token, _) in &lock.holders {
+                assert!(*token <= now, "the token {token} is ahead of the log time");
+                assert!(tokens.insert(*token), "two grants have the token {token}");
+            }
+            let holders = lock.holders.iter().map(|(token, owner)| (*owner, Some(*token)));
+            let waiters = lock.queue.iter().map(|(owner, _)| (*owner, None));
+            for (owner @ (session, _), token) in holders.chain(waiters) {
+                assert!(is_open(session), "{name:?} has a request of a closed session");
+                let earlier = requests.insert(owner, (name.clone(), token));
+                assert!(earlier.is_none(), "the request {owner:?} is listed twice");
+            }
+        }
+        assert_eq!(self.requests, requests, "the index of requests differs from the lock table");
+        assert_eq!(self.tokens, tokens, "the index of tokens differs from the lock table");
+    }
 }

@@ -178,6 +178,11 @@ impl State {
         }
     }
 
+    /// Panics if the locks are inconsistent.
+    pub(crate) fn check_invariants(&self) {
+        self.locks.check_invariants(self.time, |session| self.sessions.contains_key(&session));
+    }
+
     fn open(&mut self, member: Uuid, lease: Duration) -> SessionId {
         if let Some((id, _)) = self.sessions.iter().find(|(_, session)| session.member == member) {
             return *id;

@@ -31,6 +31,37 @@ fn repeated_request_is_applied_once() {
     assert_eq!(results, [1, 2, 1, 3].map(|value| Ok(Outcome::Counter(value))));
 }
 
+/// Returns a consistent state in which request 1 holds a lock and request 2 waits for it.
+fn contended_lock() -> (State, SessionId) {
+    let mut state = State::default();
+    let session = state.open(Uuid::new(1, 1), Duration::from_secs(1));
+    let mut commands = vec![Command::EnableGrants];
+    for id in [1, 2] {
+        let name = LockName { kind: LockKind::Election, name: "e".into() };
+        let op = Operation::Acquire(Acquire { name, permits: 1, wait: true });
+        commands.push(Command::Request { session, id, floor: 0, op });
+    }
+    state.apply(&Batch { term: 1, time: 1, quota: u64::MAX, commands }, &mut Vec::new());
+    state.check_invariants();
+    (state, session)
+}
+
+#[test]
+#[should_panic(expected = "has a request of a closed session")]
+fn lock_that_outlives_its_session_fails_the_check() {
+    let (mut state, session) = contended_lock();
+    state.sessions.remove(&session);
+    state.check_invariants();
+}
+
+#[test]
+#[should_panic(expected = "has a waiter and a free permit")]
+fn release_without_the_next_grant_fails_the_check() {
+    let (mut state, session) = contended_lock();
+    state.locks.release((session, 1));
+    state.check_invariants();
+}
+
 fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
     let mut decoder = Decoder::default();
     bytes.chunks(70_001).try_for_each(|piece| decoder.push(piece))?;

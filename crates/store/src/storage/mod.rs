@@ -94,8 +94,11 @@ impl Storage {
                     Err(why) => drop(sender.send(Err(io::Error::other(why)))),
                 };
                 let thread = std::thread::Builder::new().name("rgroups disk".into()).spawn(work);
-                thread.map_err(|error| io::Error::other(format!("failed to start the disk thread: {error}")))?;
-                let stored = opened.await.map_err(|_| io::Error::other("the disk thread has panicked"))?;
+                thread.map_err(|error| {
+                    io::Error::other(format!("failed to start the disk thread: {error}"))
+                })?;
+                let stored =
+                    opened.await.map_err(|_| io::Error::other("the disk thread has panicked"))?;
                 Ok((storage, stored?))
             }
             #[cfg(feature = "testing")]

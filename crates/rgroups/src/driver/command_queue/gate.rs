@@ -5,6 +5,8 @@ use super::route_windows::{Dest, RouteWindows};
 use super::{Effort, Request};
 use crate::driver::delivery::Inbox;
 use crate::driver::task_id::TaskId;
+#[cfg(feature = "testing")]
+use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::{OpId, OpResult, Time, Uuid};
 use std::collections::BTreeMap;
@@ -190,5 +192,23 @@ impl Gate {
         });
         self.parked = queues;
         released
+    }
+
+    /// Panics if an operation waits without a reason, or a route window is inconsistent.
+    #[cfg(feature = "testing")]
+    pub(super) fn check_invariants(&self, scope: Scope) {
+        self.windows.check_invariants();
+        for ((route, dest), queue) in &self.parked {
+            assert!(!queue.is_empty(), "an empty queue closes the gate for {route}");
+            assert!(
+                !self.blockers(route, *dest, 0).is_empty(),
+                "a send on {route} waits for nobody"
+            );
+        }
+        if scope == Scope::AtRest {
+            assert!(self.parked.is_empty(), "sends wait at rest: {:?}", self.parked.keys());
+            assert!(self.paused.is_empty(), "routes are paused at rest: {:?}", self.paused);
+            assert!(self.reserve.readers.is_empty(), "the reply reserve is in use at rest");
+        }
     }
 }

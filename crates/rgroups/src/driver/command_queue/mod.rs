@@ -17,17 +17,22 @@ use self::gate::Parked;
 use super::lender::Lender;
 use super::task_id::TaskId;
 use crate::Address;
+#[cfg(test)]
+use crate::driver::mutant::Mutant;
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use bytes::Bytes;
 use rgroups_core::Consumed;
 use rgroups_core::node::{QueueId, SendWindows, WindowUpdate, send_cost};
+#[cfg(feature = "testing")]
+use rgroups_core::stack::invariants::Scope;
 use rgroups_core::types::message_batch::plain_payload;
 use rgroups_core::wire::route::Route;
 use rgroups_core::{
     Command, MessageBatch, MessageRun, OpId, OpResult, SendRefusal, Time, Uuid, wire,
 };
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 use tokio::sync::oneshot;
 
@@ -421,6 +426,12 @@ impl CommandQueue {
 
     /// Announces that the driver is about to sleep. Returns false if requests are queued.
     pub(super) fn may_sleep(&self) -> bool {
+        #[cfg(test)]
+        if Mutant::SleepAnnouncedLate.is_active() {
+            let idle = self.lock().requests.is_empty();
+            self.asleep.store(idle, Ordering::SeqCst);
+            return idle;
+        }
         self.asleep.store(true, Ordering::SeqCst);
         // No wakeup is lost: a request pushed before this lock is taken is seen here, and a push
         // after it sees `asleep` and wakes the driver.
@@ -467,6 +478,25 @@ impl CommandQueue {
     pub(super) fn install(&self, view: &rgroups_core::View) {
         self.lock().windows.install(view);
         self.with_gate(|gate| gate.windows.install(view));
+    }
+
+    /// Panics if the queue or its gate is inconsistent.
+    #[cfg(feature = "testing")]
+    pub(super) fn check_invariants(&self, scope: Scope) {
+        let state = self.lock();
+        let mut bytes = 0;
+        for request in &state.requests {
+            if let Request::Messages(_, (_, cost))
+            | Request::Operation { charge: Some((_, cost)), .. } = request
+            {
+                bytes += cost;
+            }
+        }
+        assert_eq!(state.bytes, bytes, "the bytes in the command queue are miscounted");
+        if !state.gate.parked.is_empty() {
+            assert!(self.has_parked(), "the driver is unaware of operations at the gate");
+        }
+        state.gate.check_invariants(scope);
     }
 
     /// Drops the queued requests, which completes their operations as closed.

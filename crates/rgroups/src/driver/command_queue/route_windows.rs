@@ -215,6 +215,23 @@ impl RouteWindows {
             });
         }
     }
+
+    /// Panics if the offsets of a window are out of order, or it involves a former member.
+    #[cfg(feature = "testing")]
+    pub(super) fn check_invariants(&self) {
+        for (route, all) in &self.windows {
+            for (dest, window) in all {
+                assert!(self.size(*dest).is_some(), "{route} has a stale window for {dest:?}");
+                let is_ordered = window.consumed <= window.sent && window.probed <= window.sent;
+                assert!(is_ordered, "an offset of {route} exceeds the sent bytes: {window:?}");
+                let receivers = receivers(dest, &self.members);
+                let is_known = window.reported.keys().all(|member| receivers.contains(member));
+                assert!(is_known, "{route} keeps the report of a former member: {window:?}");
+                let slowest = receivers.iter().map(|member| window.consumed_by(*member)).min();
+                assert_eq!(Some(window.consumed), slowest, "{route} lags behind its reports");
+            }
+        }
+    }
 }
 
 fn receivers<'a>(dest: &'a Dest, members: &'a [Uuid]) -> &'a [Uuid] {

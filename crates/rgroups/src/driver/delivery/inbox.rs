@@ -9,8 +9,11 @@ use super::receipt::{Claim, Reporter, Share};
 use super::stalled_reader::StalledReader;
 use crate::Address;
 use crate::driver::command_queue::Caller;
+#[cfg(test)]
+use crate::driver::mutant::Mutant;
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::{Gap, Overflow};
 use rgroups_core::node::send_cost;
 use rgroups_core::plan::StackPlan;
@@ -18,13 +21,15 @@ use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
 use rgroups_core::protocols::reliable::{Nakack4Config, Unicast4Config};
 use rgroups_core::services::rpc::{CallAnswer, Failure};
+#[cfg(feature = "testing")]
+use rgroups_core::stack::invariants::Scope;
 use rgroups_core::types::capabilities;
 use rgroups_core::wire::Flags;
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::{Consumed, Disposition, MessageBatch, Pool, Time, Uuid, VecMap};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
 /// The capacity that an emptied buffer keeps.
@@ -165,7 +170,7 @@ impl Inbox {
             binding: OnceLock::new(),
             unconsumed: 0.into(),
             task: 0.into(),
-            is_handling: false.into(),
+            is_handling: AtomicBool::new(false),
             buffered: Default::default(),
         })
     }
@@ -219,6 +224,10 @@ impl Inbox {
                 Item::SnapshotRequest(request) => state.append_snapshot_request(request),
                 item => state.items.push_back(item),
             }
+        }
+        #[cfg(test)]
+        if Mutant::ReaderNotWoken.is_active() {
+            return None;
         }
         let waker = if state.items.is_empty() { None } else { state.waker.take() };
         drop(state);
@@ -398,6 +407,11 @@ impl Inbox {
     pub(super) fn refill(&self, waker: Option<&Waker>, empty: &mut VecDeque<Item>) -> Poll<()> {
         let mut state = self.lock();
         if state.items.is_empty() && !state.ended {
+            #[cfg(test)]
+            if Mutant::ReaderRegistersLate.is_active() {
+                drop(state);
+                state = self.lock();
+            }
             state.waker = waker.cloned();
             return Poll::Pending;
         }
@@ -448,7 +462,14 @@ impl Inbox {
         let own = claims.iter().filter(|claim| matches!(claim.reporter, Reporter::Reader));
         if own.clone().next().is_some() {
             let threshold = shared.inbox_limits.report_threshold;
-            shared.commands.push_consumed(own.map(|claim| claim.consumed), threshold, caller);
+            let consumed = own.map(|claim| claim.consumed);
+            #[cfg(test)]
+            if Mutant::LeakedReceipt.is_active() {
+                return;
+            } else if Mutant::DoubleCreditReturn.is_active() {
+                shared.commands.push_consumed(consumed.clone(), threshold, caller);
+            }
+            shared.commands.push_consumed(consumed, threshold, caller);
         }
     }
 
@@ -537,6 +558,42 @@ impl Inbox {
         if self.applies_backpressure(&state) {
             let progress = (state.consumed, self.unconsumed());
             state.stall.check(shared, now, progress, || self.describe());
+        }
+    }
+
+    /// Panics if a running total is wrong, or the reader has missed a wakeup.
+    #[cfg(feature = "testing")]
+    pub(super) fn check_invariants(&self, scope: Scope) {
+        let route = &self.route;
+        let (_, unread) = self.queued();
+        let state = self.lock();
+        let mut messages = 0;
+        let mut bytes = 0;
+        for item in &state.items {
+            if let Item::Messages(batch, _) = item {
+                messages += batch.len() as u64;
+                bytes += batch_weight(batch);
+            } else if let Item::Request(request) = item {
+                messages += 1;
+                bytes += send_cost(request.length);
+            }
+        }
+        assert_eq!(state.messages, messages, "the queued messages of {route} are miscounted");
+        assert_eq!(state.bytes, bytes, "the queued bytes of {route} are miscounted");
+        let exempt_reliable: u64 = state.exempt_reliable.values().sum();
+        let is_nested = exempt_reliable <= state.exempt && state.exempt <= bytes;
+        assert!(is_nested, "the bytes without flow control of {route} are miscounted");
+        let backlog: u64 = state.backlog.values().sum();
+        assert_eq!(self.unconsumed(), backlog, "the backlog of {route} is miscounted");
+        assert!(unread <= backlog, "unread messages of {route} count as consumed");
+        if state.waker.is_some() {
+            assert!(state.items.is_empty() && !state.ended, "the reader was not woken for {route}");
+        }
+        if state.abandoned.is_some() {
+            assert!(state.items.is_empty(), "items of {route} are queued without a reader");
+        }
+        if scope == Scope::AtRest {
+            assert_eq!(backlog, 0, "messages of {route} are unconsumed at rest");
         }
     }
 }

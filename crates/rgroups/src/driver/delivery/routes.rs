@@ -4,12 +4,15 @@ use super::inbox::Binding;
 use super::{Inbox, Item};
 use crate::driver::shared::Shared;
 use crate::log::log;
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
 use rgroups_core::Time;
+#[cfg(feature = "testing")]
+use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{RAW, Route, RouteKind};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
 
 /// The inboxes of one route, by [`Binding::id`].
 pub(super) type Readers = BTreeMap<u64, Arc<Inbox>>;
@@ -39,7 +42,7 @@ impl Default for Routes {
         Self {
             events: Inbox::new(RAW.clone()),
             table: Mutex::default(),
-            has_progress: false.into(),
+            has_progress: AtomicBool::new(false),
             dropped_over_limit: 0.into(),
             one_way_calls: 0.into(),
         }
@@ -156,6 +159,15 @@ impl Routes {
         shared.routes.events.check(shared, now);
         for inbox in shared.routes.select(|inbox| !inbox.route.is(RouteKind::Raw)) {
             inbox.check(shared, now);
+        }
+    }
+
+    /// Panics if an inbox is inconsistent.
+    #[cfg(feature = "testing")]
+    pub(crate) fn check_invariants(&self, scope: Scope) {
+        self.events.check_invariants(scope);
+        for inbox in self.select(|inbox| !inbox.route.is(RouteKind::Raw)) {
+            inbox.check_invariants(scope);
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rgroups_core::protocols::datagram::{DatagramsReceived, OutgoingDatagram, SendDatagrams};
 use rgroups_core::protocols::observer::{LeaderRequested, SendLeader};
+use rgroups_core::stack::invariants::Scope;
 use rgroups_core::types::capabilities::{self, STORE_REPLICA};
 use rgroups_core::{AppEvent, ServiceRequest, Time, Uuid};
 use rgroups_store::{self as store, Hold, LockLoss, Notice, Store, ViewMember, WatchId};
@@ -137,8 +138,8 @@ impl StoreService {
             let _stop = stop;
             task.await;
         };
-        if let Spawner::Simulated(_) = shared.tasks {
-            shared.tasks.spawn(Box::pin(task));
+        if let Spawner::Simulated(simulated) = &shared.tasks {
+            simulated.spawn_checked(Box::pin(task));
         } else {
             let shared = Arc::clone(shared);
             std::thread::Builder::new().name("rgroups store".into()).spawn(move || {
@@ -266,6 +267,14 @@ impl store::Host for StoreHost {
             |store::Datagram { to, payload, is_bulk }| OutgoingDatagram { to, payload, is_bulk };
         let command = SendDatagrams(datagrams.into_iter().map(outgoing).collect()).detached();
         self.shared.commands.push_as(Request::Command(command), Caller::MayRunTurn);
+    }
+
+    fn check_scope(&self) -> Option<store::CheckScope> {
+        let Spawner::Simulated(host) = &self.shared.tasks else { return None };
+        match host.check_scope()? {
+            Scope::Turn => Some(store::CheckScope::Turn),
+            Scope::AtRest => Some(store::CheckScope::AtRest),
+        }
     }
 
     fn notify(&self, notice: Notice) {

@@ -35,6 +35,7 @@ enum Step {
 pub(super) fn run(seed: u64) -> (History, Report) {
     TestNet::run(seed, async |net| {
         net.allow_panics();
+        net.enable_checks();
         let mut rng = Rng::new(seed);
         let settings = Settings {
             has_faults: seed % 2 == 1,
@@ -317,6 +318,12 @@ impl Run {
         for app in self.running() {
             let gauges = app.channel().gauges();
             app.expect("drained", gauges.unconsumed_bytes == 0, gauges);
+        }
+        // A broken invariant panics, which would hide the report of an earlier violation.
+        if app.shared().report.violations.is_empty() {
+            // With the minute of the check, this covers a round of STABLE.
+            sleep(secs(60)).await;
+            self.net.check_at_rest().await;
         }
     }
 }

@@ -51,6 +51,8 @@ struct Shared {
     has_network_fault: bool,
     /// The end of each host's latest pause.
     paused_until: BTreeMap<String, Duration>,
+    /// Whether the members start no further operations.
+    is_resting: bool,
 }
 
 #[derive(Clone)]
@@ -95,7 +97,7 @@ impl App {
         let presence = channel.map::<u64, usize>("members").ephemeral();
         let key = self.shared().history.tick() as u64;
         host.spawn(async move { presence.put(key, index).await });
-        while channel.store_status().is_some() {
+        while channel.store_status().is_some() && !self.shared().is_resting {
             self.operate(&channel, self.below(OBJECTS.into()) as u8, self.below(2) == 0).await;
             self.check_status(index, &channel);
             sleep(ms(self.below(400))).await;
@@ -214,6 +216,9 @@ impl App {
     /// holder then pauses or crashes.
     async fn use_lock(self, host: Host, channel: Channel) {
         while let Ok(guard) = channel.lock("lock").lock().await {
+            if self.shared().is_resting {
+                return;
+            }
             let from = self.net.elapsed();
             if guard.is_lost().is_some() {
                 continue;
@@ -260,6 +265,7 @@ struct Run {
 
 pub(super) fn run(seed: u64, disks: Disks) -> History {
     TestNet::run(seed, async |net| {
+        net.enable_checks();
         let shared = Arc::new(Mutex::new(Shared {
             history: History::default(),
             rng: Rng::new(seed),
@@ -267,6 +273,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             store: None,
             has_network_fault: false,
             paused_until: BTreeMap::new(),
+            is_resting: false,
             voters: FOUNDERS.map(String::from).into(),
         }));
         let hosts = (0..MAX_REPLICAS).map(|index| net.host(&format!("R{index}"))).collect();
@@ -287,6 +294,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             run.step(first.take()).await;
         }
         run.finish().await;
+        run.rest().await;
         run.hosts.iter().for_each(Host::crash);
         let mut shared = run.app.shared();
         shared.channels.clear();
@@ -470,6 +478,15 @@ impl Run {
         }
         self.await_end_of_stopped_members().await;
         self.check_lock_retention().await;
+    }
+
+    /// Ends the load, and checks the invariants at rest.
+    async fn rest(&self) {
+        self.app.shared().is_resting = true;
+        // A broken invariant panics, which would hide the report of an earlier problem.
+        if self.app.shared().history.problems.is_empty() {
+            self.app.net.check_at_rest().await;
+        }
     }
 
     /// Returns whether a member waits for a voter that was stopped while the group was unhealthy.

@@ -4,6 +4,11 @@
 //! Requests of the application arrive through the [command queue](super::command_queue), and events
 //! return through the [delivery path](super::delivery).
 
+#[cfg(feature = "testing")]
+mod invariants;
+#[cfg(feature = "testing")]
+mod ledger;
+
 use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
@@ -158,6 +163,8 @@ pub(crate) struct Member {
     /// The requests and the window updates of this turn.
     requests: Vec<Request>,
     updates: Vec<WindowUpdate>,
+    #[cfg(feature = "testing")]
+    ledger: ledger::Ledger,
 }
 
 impl Member {
@@ -204,6 +211,8 @@ impl Member {
             last_turn: TurnSummary::default(),
             requests: Vec::new(),
             updates: Vec::new(),
+            #[cfg(feature = "testing")]
+            ledger: ledger::Ledger::default(),
         }
     }
 
@@ -368,6 +377,8 @@ impl Member {
         let mut requests = std::mem::take(&mut self.requests);
         let left = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN, &mut requests);
         let took_requests = !requests.is_empty();
+        #[cfg(feature = "testing")]
+        self.ledger.record_returns(&requests, &self.router.released);
         self.report_backlog(now, requests.len(), left);
         if requests.iter().any(may_multicast) {
             self.dirty_queues.push(QueueId::Multicast);
@@ -547,7 +558,11 @@ impl Member {
     #[inline]
     fn handle_event(&mut self, now: Time, ev: AppEvent) {
         match ev {
-            AppEvent::Deliver(batch) => self.router.deliver(batch, &mut self.stats),
+            AppEvent::Deliver(batch) => {
+                #[cfg(feature = "testing")]
+                self.ledger.record_delivery(&batch);
+                self.router.deliver(batch, &mut self.stats);
+            }
             AppEvent::Resolved { op, result } => self.resolve(now, op, result),
             AppEvent::Notice(notice) => self.handle_notice(now, notice),
             other => self.handle_rare_event(now, other),

@@ -1,0 +1,76 @@
+//! Why a replica stops, and why it refuses a request.
+//!
+//! Each message continues a sentence about the replica, in the log or in the caller's error.
+
+use std::error::Error;
+use std::io;
+
+use crate::Medium;
+use crate::state::SnapshotError;
+
+/// A failure after which the replica gives up its copy.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplicaError {
+    /// The storage cannot be opened or written, or a log entry cannot be decoded.
+    #[error(transparent)]
+    Storage(#[from] io::Error),
+    /// The Raft node cannot start, or has stopped.
+    #[error(transparent)]
+    Raft(Box<dyn Error + Send + Sync>),
+    /// The storage is open, but the replica cannot resume from its content.
+    #[error("cannot use {}: {cause}", describe(.medium))]
+    Unusable { medium: Medium, cause: Box<ReplicaError> },
+    #[error("it belongs to the cluster {cluster:?}")]
+    OtherCluster { cluster: String },
+    #[error("it has a log, but no store")]
+    LogWithoutStore,
+    /// The member named `original` votes under the same id.
+    #[error(
+        "its data directory and that of {original:?} are copies of each other; start it with an \
+         empty one"
+    )]
+    CopiedDirectory { original: String },
+}
+
+impl ReplicaError {
+    /// Wraps an error of openraft, which has one type for each operation.
+    pub(super) fn raft(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::Raft(Box::new(error))
+    }
+}
+
+fn describe(medium: &Medium) -> String {
+    match medium {
+        Medium::Memory => "the memory".to_owned(),
+        Medium::Directory(path) => format!("the data directory {}", path.display()),
+        #[cfg(feature = "testing")]
+        Medium::Simulated(_) => "the simulated disk".to_owned(),
+    }
+}
+
+/// The reason for refusing a request of another member. The replica keeps running.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("it is another replica")]
+    OtherReplica,
+    #[error("it belongs to another store")]
+    OtherStore,
+    #[error("it holds no copy")]
+    NoCopy,
+    #[error("it holds no copy of this store")]
+    NoCopyOfStore,
+    #[error("it has retired no store")]
+    NothingRetired,
+    #[error("it reaches a majority of the voters")]
+    HasMajority,
+    #[error("its Raft node has stopped")]
+    RaftStopped,
+    #[error("the transfer was interrupted")]
+    Interrupted,
+    #[error("the backup is invalid: {0}")]
+    InvalidBackup(#[from] SnapshotError),
+    #[error("the backup exceeds its store quota of {quota} bytes")]
+    QuotaExceeded { quota: u64 },
+    #[error(transparent)]
+    UnreadableLog(io::Error),
+}
