@@ -35,6 +35,7 @@ mod panics;
 mod payloads;
 mod prometheus;
 mod random_faults;
+mod random_network;
 mod random_routes;
 mod random_store;
 mod roles;

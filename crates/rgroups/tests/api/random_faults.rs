@@ -4,11 +4,12 @@
 //! Three of the five members are voters with data directories, so nothing may be lost.
 //! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
+use crate::random_network::Network;
 use crate::simulated::{is_available, join, ms, secs, setting, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item};
-use rgroups::{Address, Channel, Config, CoordinationErrorKind, LockGuard};
+use rgroups::{Address, Channel, CoordinationErrorKind, LockGuard};
 use rgroups_core::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -43,6 +44,7 @@ struct Observations {
 #[derive(Clone)]
 struct App {
     net: TestNet,
+    network: Network,
     host: Host,
     index: usize,
     observations: Arc<Mutex<Observations>>,
@@ -71,7 +73,7 @@ impl App {
     fn start(&self) {
         let app = self.clone();
         self.host.spawn(async move {
-            let config = Config::udp().set("MERGE3", "min_interval", "2s");
+            let config = app.network.preset_for_store().set("MERGE3", "min_interval", "2s");
             let config = config.and_then(|c| c.set("MERGE3", "max_interval", "5s"));
             let builder = app.host.builder_with(config.expect("valid"));
             let builder = if app.index < VOTERS {
@@ -278,10 +280,12 @@ async fn check_final_state(app: &App, channel: &Channel) {
 /// Runs the application with the given seeds, checks it, and returns its history.
 fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
     TestNet::run(network_seed, async |net| {
-        net.enable_checks();
+        let network = Network::of(fault_seed);
+        network.prepare(&net);
         let observations = Arc::<Mutex<Observations>>::default();
         let app = |index: usize| App {
             net: net.clone(),
+            network,
             host: net.host(&format!("M{index}")),
             index,
             observations: Arc::clone(&observations),

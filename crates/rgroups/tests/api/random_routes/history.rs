@@ -1,5 +1,6 @@
 //! What the applications of one run did and observed.
 
+use crate::random_network::Network;
 use rgroups::topic::Gap;
 use rgroups::{Address, SyncOutcome, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ impl fmt::Debug for Time {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Settings {
+    pub(super) network: Network,
     pub(super) has_faults: bool,
     /// Whether the stack has a [`Filter`](super::filter::Filter).
     pub(super) drops_messages: bool,

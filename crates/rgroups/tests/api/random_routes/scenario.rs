@@ -5,8 +5,9 @@ use super::filter::Filter;
 use super::history::{History, Kind, Member, NEVER, Settings, Status};
 use super::oracles::Report;
 use super::subscriber::{Behaviour, Subscriber, serve};
+use crate::random_network::Network;
 use crate::simulated::{ms, secs, size};
-use rgroups::testing::TestNet;
+use rgroups::testing::{Host, TestNet};
 use rgroups::{Config, SyncOutcome};
 use rgroups_core::Rng;
 use std::collections::BTreeMap;
@@ -35,9 +36,11 @@ enum Step {
 pub(super) fn run(seed: u64) -> (History, Report) {
     TestNet::run(seed, async |net| {
         net.allow_panics();
-        net.enable_checks();
+        let network = Network::of(seed);
+        network.prepare(&net);
         let mut rng = Rng::new(seed);
         let settings = Settings {
+            network,
             has_faults: seed % 2 == 1,
             drops_messages: seed % 8 == 7,
             total_order: seed.is_multiple_of(3),
@@ -50,8 +53,18 @@ pub(super) fn run(seed: u64) -> (History, Report) {
             channels: BTreeMap::new(),
             sequence: 0,
         }));
-        let mut run =
-            Run { net, settings, shared, rng, apps: Vec::new(), tasks: Vec::new(), departures: 0 };
+        // All hosts exist from the start, so that every TCP member has them as seeds.
+        let hosts = (0..FOUNDERS + ROUNDS).map(|index| net.host(&format!("M{index}"))).collect();
+        let mut run = Run {
+            net,
+            hosts,
+            settings,
+            shared,
+            rng,
+            apps: Vec::new(),
+            tasks: Vec::new(),
+            departures: 0,
+        };
         for _ in 0..FOUNDERS {
             run.add_member();
             run.settle().await;
@@ -73,7 +86,7 @@ pub(super) fn run(seed: u64) -> (History, Report) {
 fn config(settings: Settings) -> Config {
     let max_credits = settings.max_credits.to_string();
     let frag_size = (settings.max_credits / 5).to_string();
-    let mut config = Config::udp();
+    let mut config = settings.network.preset();
     for (protocol, attribute, value) in [
         ("MFC", "max_credits", max_credits.as_str()),
         ("UFC", "max_credits", max_credits.as_str()),
@@ -149,6 +162,7 @@ async fn leave(app: App) {
 
 struct Run {
     net: TestNet,
+    hosts: Vec<Host>,
     settings: Settings,
     shared: Arc<Mutex<Shared>>,
     rng: Rng,
@@ -174,7 +188,7 @@ impl Run {
 
     fn add_member(&mut self) -> App {
         let index = self.apps.len();
-        let host = self.net.host(&format!("M{index}"));
+        let host = self.hosts[index].clone();
         let app = App { net: self.net.clone(), host, index, shared: Arc::clone(&self.shared) };
         app.shared().history.members.push(Member::default());
         self.spawn(&app, "join or fetch_state", join(app.clone(), self.settings));

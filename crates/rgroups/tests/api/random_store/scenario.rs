@@ -1,6 +1,7 @@
 //! One run: founds a store, disturbs it under load, and lets it recover.
 
 use super::history::{Call, Grant, History, Record, Tick};
+use crate::random_network::Network;
 use crate::simulated::{ms, secs};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, ConnectError, CoordinationErrorKind, MapEvent, StoreId, StoreStatus};
@@ -58,6 +59,7 @@ struct Shared {
 #[derive(Clone)]
 struct App {
     net: TestNet,
+    network: Network,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -77,7 +79,8 @@ impl App {
     async fn run_member(self, index: usize, host: Host) {
         let channel = loop {
             let start = self.net.elapsed();
-            let builder = host.builder().voters(3).named_founders(FOUNDERS).data_dir("store");
+            let builder = host.builder_with(self.network.preset_for_store());
+            let builder = builder.voters(3).named_founders(FOUNDERS).data_dir("store");
             match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
                 Ok(channel) => break channel,
                 // A join fails if the coordinator is unreachable for a minute. A supervisor retries it.
@@ -265,7 +268,8 @@ struct Run {
 
 pub(super) fn run(seed: u64, disks: Disks) -> History {
     TestNet::run(seed, async |net| {
-        net.enable_checks();
+        let network = Network::of(seed);
+        network.prepare(&net);
         let shared = Arc::new(Mutex::new(Shared {
             history: History::default(),
             rng: Rng::new(seed),
@@ -278,7 +282,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
         }));
         let hosts = (0..MAX_REPLICAS).map(|index| net.host(&format!("R{index}"))).collect();
         let mut run = Run {
-            app: App { net, shared },
+            app: App { net, network, shared },
             hosts,
             wanted: BTreeSet::new(),
             stopped_while_unhealthy: BTreeSet::new(),

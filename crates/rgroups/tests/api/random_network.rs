@@ -1,0 +1,40 @@
+//! The network that a seed selects in the random tests.
+
+use rgroups::Config;
+use rgroups::testing::TestNet;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Network {
+    uses_tcp: bool,
+    /// In bits per second. `None` is unlimited.
+    link_rate: Option<u64>,
+}
+
+impl Network {
+    /// Selects TCP for three seeds of seven, and a link rate for two of five. The tests' other choices
+    /// have periods that are coprime to these, so all combinations occur.
+    pub(crate) fn of(seed: u64) -> Self {
+        let link_rate = match seed % 5 {
+            0 => Some(10_000_000),
+            1 => Some(100_000_000),
+            _ => None,
+        };
+        Self { uses_tcp: matches!(seed % 7, 2 | 3 | 5), link_rate }
+    }
+
+    /// Sets the link rate, and makes all members check their invariants.
+    pub(crate) fn prepare(self, net: &TestNet) {
+        net.set_link_rate(self.link_rate);
+        net.enable_checks();
+    }
+
+    pub(crate) fn preset(self) -> Config {
+        if self.uses_tcp { Config::tcp([]) } else { Config::udp() }
+    }
+
+    /// Returns the preset with rounds of STABLE that end within [`TestNet::check_at_rest`]. A longer
+    /// rest would be slow, because a store is never idle.
+    pub(crate) fn preset_for_store(self) -> Config {
+        self.preset().set("STABLE", "desired_avg_gossip", "10s").expect("valid")
+    }
+}
