@@ -29,7 +29,8 @@ pub(crate) mod state;
 #[cfg(unix)]
 pub(crate) mod task;
 pub(crate) mod task_id;
-#[cfg(all(test, unix))]
+#[cfg(unix)]
+#[cfg(test)]
 mod tests;
 pub(crate) mod thread;
 mod timer_deferral;

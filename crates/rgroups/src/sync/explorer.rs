@@ -38,11 +38,12 @@ pub(crate) fn explore(test: fn()) {
         }
     }
 
-    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let setting =
+        |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let seed: u64 = setting("RGROUPS_SEED", 1);
     let schedules = setting("RGROUPS_SEEDS", 200) as usize;
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
-    let runtime = Rc::new(runtime.unwrap());
+    let runtime = Rc::new(runtime.expect("the runtime starts"));
     let _context = runtime.enter();
     RUNTIME.set(Some(Rc::clone(&runtime)));
     let _deactivate = Deactivate;

@@ -52,8 +52,8 @@ impl super::TestNet {
     /// Waits for a minute, and then requires that no member has unfinished work. End all faults and
     /// all load first, and keep reading the subscriptions.
     ///
-    /// Members forget a departed one only after a round of STABLE, which can take twice its
-    /// `desired_avg_gossip`. If that exceeds the minute, wait for the difference first.
+    /// STABLE must finish its current round and one more, which can take four times its
+    /// `desired_avg_gossip`. If that exceeds the minute, as in the presets, wait for the difference first.
     ///
     /// # Panics
     /// Panics on a violation, if no member is running, and if the checks are not
@@ -141,6 +141,7 @@ impl Drop for CheckedMember {
 mod tests {
     use crate::driver::mutant::Mutant;
     use crate::testing::TestNet;
+    use std::time::Duration;
 
     /// Passes one message to a subscriber, which acknowledges it with a receipt.
     fn deliver_one_message() {
@@ -182,5 +183,20 @@ mod tests {
     #[should_panic(expected = "host a broke an invariant: the reader was not woken")]
     fn lost_wakeup_fails_the_test() {
         Mutant::ReaderNotWoken.inject(deliver_one_message);
+    }
+
+    #[test]
+    #[should_panic(expected = "host a broke an invariant: requests are pending at rest")]
+    fn violation_in_the_store_fails_the_test() {
+        TestNet::run(1, async |net| {
+            net.enable_checks();
+            net.allow_panics();
+            let host = net.host("a");
+            // The other founders never start.
+            let channel = host.builder().voters(3).join("test").await.unwrap();
+            let counter = channel.counter("c").timeout(Duration::from_secs(3_600));
+            host.spawn(async move { counter.increment().await });
+            net.check_at_rest().await;
+        });
     }
 }

@@ -335,8 +335,8 @@ impl Run {
         }
         // A broken invariant panics, which would hide the report of an earlier violation.
         if app.shared().report.violations.is_empty() {
-            // With the minute of the check, this covers a round of STABLE.
-            sleep(secs(60)).await;
+            // With the minute of the check, this covers two rounds of STABLE.
+            sleep(secs(140)).await;
             self.net.check_at_rest().await;
         }
     }

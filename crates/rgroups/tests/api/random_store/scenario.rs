@@ -298,7 +298,10 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             run.step(first.take()).await;
         }
         run.finish().await;
-        run.rest().await;
+        // A store that has lost synced writes need not settle.
+        if disks == Disks::Honest {
+            run.rest().await;
+        }
         run.hosts.iter().for_each(Host::crash);
         let mut shared = run.app.shared();
         shared.channels.clear();
