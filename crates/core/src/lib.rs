@@ -28,6 +28,7 @@ pub use rgroups_wire::Uuid;
 pub use stack::app::{AppEvent, Command, OpResult};
 pub use stack::event::{Dir, Event, Found, FrequentEvents, Purpose};
 pub use stack::invariants::Checker;
+pub(crate) use stack::marks::Mark;
 pub(crate) use stack::mutants::Mutant;
 pub use stack::protocol::{Facility, Flow, Interests, Protocol, Spec, Traffic};
 pub use stack::query::Query;

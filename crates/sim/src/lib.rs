@@ -19,6 +19,7 @@ mod filter_stream;
 pub mod fuzzing;
 pub mod headers;
 pub mod history;
+pub mod marks;
 pub mod message_counter;
 pub mod network;
 pub mod oracle;

@@ -219,6 +219,11 @@ impl Network {
         self.blocked_links.clear();
     }
 
+    /// Returns whether any link is still transmitting at `now`.
+    pub(crate) fn has_backlog(&self, now: Time) -> bool {
+        self.busy_until.values().any(|at| *at > now)
+    }
+
     /// Resets every link to `link`, and removes all partitions, link blocks and rules. The queues
     /// remain, so that later packets do not overtake those in flight.
     pub fn reset_faults(&mut self, link: Link) {

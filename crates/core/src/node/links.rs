@@ -22,7 +22,7 @@ use crate::stack::net::{ConnId, without_scope as key};
 use crate::stack::timers::{TimerKey, Timers};
 use crate::wire::tcp::{Handshake, StreamDecoder, StreamItem};
 use crate::wire::{Encode, IpAddress};
-use crate::{DropReason, Time, VecMap};
+use crate::{DropReason, Mark, Time, VecMap};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -200,6 +200,12 @@ impl Links {
         self.peers.len() < self.config.max_peers
     }
 
+    /// Returns whether frames to `peer` are dropped because a connection attempt has just failed.
+    pub(super) fn is_backing_off(&self, now: Time, peer: SocketAddr) -> bool {
+        let state = self.peers.get(&key(peer)).map(|peer| &peer.state);
+        matches!(state, Some(State::Backoff { until }) if now < *until)
+    }
+
     /// Lets the next frame to each failed peer open a connection.
     pub(super) fn clear_backoffs(&mut self) {
         self.peers.retain(|_, peer| !matches!(peer.state, State::Backoff { .. }));
@@ -281,6 +287,9 @@ impl Links {
             // The outgoing connection and the standby are both new, so the one opened by the higher
             // address survives. That is the outgoing one: if the peer had the higher address, its
             // connection would have been adopted instead of kept as a standby.
+            if standby.decoder.is_within_item() {
+                out.trace(now, || crate::Trace::Mark(Mark::RejectedConnectionUnread));
+            }
             self.remove_conn(standby.conn);
             out.counters.rejected += 1;
             out.close_gracefully(standby.conn);

@@ -30,7 +30,7 @@ pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
 use crate::Rejection;
 use crate::stack::net::{NetEvent, NetOp, StreamEvent, StreamOp};
 use crate::types::send;
-use crate::{AppEvent, Command, Env, MessageBatch, Protocol, Stack, Time, Trace, Uuid};
+use crate::{AppEvent, Command, Env, Mark, MessageBatch, Protocol, Stack, Time, Trace, Uuid};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -305,7 +305,14 @@ impl Node {
             (NetOp::RetainPeers(keep), TransportIo::Mesh(mesh), _) => {
                 mesh.links.retain(now, &keep, out)
             }
-            (NetOp::ClearBackoffs, TransportIo::Mesh(mesh), _) => mesh.links.clear_backoffs(),
+            (NetOp::ClearBackoffs, TransportIo::Mesh(mesh), _) => {
+                let group = self.stack.group();
+                let newest = group.members().last().and_then(|m| group.addresses.physical(*m));
+                if newest.is_some_and(|peer| mesh.links.is_backing_off(now, peer)) {
+                    out.trace(now, || Trace::Mark(Mark::ViewEndsBackoff));
+                }
+                mesh.links.clear_backoffs();
+            }
             (NetOp::RetainPeers(_) | NetOp::ClearBackoffs, TransportIo::Datagrams(_), _) => {}
             (NetOp::Shutdown, io, streams) => {
                 if let TransportIo::Mesh(mesh) = io {

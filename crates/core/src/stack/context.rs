@@ -10,8 +10,8 @@ use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::token::Owner;
 use crate::{
     AckEvent, AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group,
-    GroupChange, Message, MessageRun, Mutant, OpResult, Operation, Protocol, Query, Receipt, Reply,
-    Rng, SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
+    GroupChange, Mark, Message, MessageRun, Mutant, OpResult, Operation, Protocol, Query, Receipt,
+    Reply, Rng, SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -166,6 +166,7 @@ impl Cx<'_> {
 
     /// Arms a timer of this layer, replacing any earlier deadline of `key`.
     pub fn arm(&mut self, key: TimerKey, at: Time) {
+        self.mark_if(Mark::DueTimerArmedAgain, || at <= self.now && self.armed(key) == Some(at));
         self.inner.timers.arm(self.me, key, at);
     }
 
@@ -377,6 +378,18 @@ impl Cx<'_> {
     pub fn trace(&mut self, event: impl FnOnce() -> Trace) {
         if self.inner.tracing {
             self.inner.traces.push_back((self.now, event()));
+        }
+    }
+
+    /// Emits a coverage mark if tracing is enabled.
+    pub(crate) fn mark(&self, mark: Mark) {
+        self.mark_if(mark, || true);
+    }
+
+    /// Emits a coverage mark if `condition` holds. The closure is called only if tracing is enabled.
+    pub(crate) fn mark_if(&self, mark: Mark, condition: impl Fn() -> bool) {
+        if self.inner.tracing && condition() {
+            self.inner.marks.borrow_mut().push_back((self.now, Trace::Mark(mark)));
         }
     }
 

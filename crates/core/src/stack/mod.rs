@@ -10,6 +10,7 @@ pub mod app;
 pub mod context;
 pub mod event;
 pub mod invariants;
+pub mod marks;
 pub mod mutants;
 pub mod net;
 pub mod operation;
@@ -50,6 +51,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -121,6 +123,8 @@ pub(crate) struct Inner {
     pub(crate) app: VecDeque<AppEvent>,
     pub(crate) tracing: bool,
     pub(crate) traces: VecDeque<(Time, Trace)>,
+    /// The marks that were reached. The cell lets a function without side effects emit one.
+    pub(crate) marks: RefCell<VecDeque<(Time, Trace)>>,
     /// The number of dropped inputs, indexed by [`DropReason`].
     pub(crate) dropped: [u64; DropReason::COUNT],
     pub(crate) foreign_traffic: ForeignTrafficLog,
@@ -189,6 +193,7 @@ impl Stack {
                 app: VecDeque::new(),
                 tracing: env.tracing,
                 traces: VecDeque::new(),
+                marks: RefCell::default(),
                 dropped: [0; DropReason::COUNT],
                 foreign_traffic: ForeignTrafficLog::default(),
                 wire_ids: wire_ids::WireIds::default(),
@@ -386,7 +391,7 @@ impl Stack {
 
     /// Returns the next trace event, if tracing is enabled.
     pub fn poll_trace(&mut self) -> Option<(Time, Trace)> {
-        self.inner.traces.pop_front()
+        self.inner.traces.pop_front().or_else(|| self.inner.marks.get_mut().pop_front())
     }
 
     /// Returns the time at which [`Stack::advance`] must be called next.

@@ -3,7 +3,7 @@
 
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;
-use crate::{Evidence, Pool, Uuid, ViewId};
+use crate::{Evidence, Mark, Pool, Uuid, ViewId};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -270,6 +270,8 @@ pub enum Trace {
         /// The member.
         member: Uuid,
     },
+    /// A branch with a coverage mark was reached.
+    Mark(Mark),
 }
 
 /// A message or fragment that flow control has admitted.

@@ -13,7 +13,7 @@ pub(crate) use bench::{
 pub(crate) use host::Host;
 pub(crate) use link::Link;
 pub(crate) use rgroups_cli::args::{StackArgs, Transport};
-pub(crate) use sim::{ScenarioOptions, SimAction, SimArgs};
+pub(crate) use sim::{ReachArgs, ScenarioOptions, SimAction, SimArgs};
 
 use clap::Parser;
 use rgroups_cli::args::{Global, duration};

@@ -2,6 +2,7 @@
 
 use super::duration;
 use clap::{Args, Subcommand};
+use rgroups_sim::marks::Mark;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ pub(crate) enum SimAction {
         #[arg(long)]
         threads: Option<usize>,
         /// Print the coverage tables: the fate of messages by kind, the outcomes of waits, and
-        /// overlapping membership changes. Also lists the cells that no seed hit.
+        /// overlapping membership changes. Also lists the cells that no seed hit, and how many
+        /// seeds reached each coverage mark.
         #[arg(long)]
         coverage: bool,
         /// Exit with code 6 if an invariant was checked less often than this file requires.
@@ -70,6 +72,10 @@ pub(crate) enum SimAction {
         #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
         within: Duration,
     },
+    /// Search for a passing run that reaches coverage marks, shrink it, and print it as a scenario.
+    ///
+    /// Example: cargo dev sim reach link-check-expired --profile partition
+    Reach(ReachArgs),
     /// Measure the virtual time, messages and bytes that large groups need to form, to exclude a
     /// member and to merge.
     ///
@@ -113,6 +119,27 @@ pub(crate) enum SimAction {
         /// Script file.
         file: PathBuf,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReachArgs {
+    /// Coverage marks, all of which the run must reach.
+    #[arg(required = true, value_name = "MARK")]
+    pub(crate) marks: Vec<Mark>,
+    /// Run this saved scenario with each seed, instead of drawing new scenarios.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from: Option<PathBuf>,
+    /// Maximum number of seeds to try.
+    #[arg(long, default_value_t = 1_000)]
+    pub(crate) seeds: u64,
+    /// First seed.
+    #[arg(long, default_value_t = 1)]
+    pub(crate) first: u64,
+    /// Maximum time to spend shrinking. `0s` keeps all events.
+    #[arg(long, value_parser = duration, default_value = "60s", value_name = "TIME")]
+    pub(crate) within: Duration,
+    #[command(flatten)]
+    pub(crate) scenario_options: ScenarioOptions,
 }
 
 /// Options that constrain the generated scenarios.

@@ -5,6 +5,7 @@
 
 mod checks;
 mod coverage;
+mod marks;
 mod replay;
 mod scale;
 mod shrink;
@@ -46,6 +47,7 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
         SimAction::Shrink { seed, scenario_options, within } => {
             shrink::shrink(*seed, &generator(scenario_options)?.run_spec(*seed), *within, json)
         }
+        SimAction::Reach(args) => marks::reach(args, &generator(&args.scenario_options)?, json),
         SimAction::Scale { members, transport, kinds } => {
             let medium = transport.parse().map_err(Failure::usage)?;
             if members.iter().any(|n| !(3..=5_000).contains(n)) {
@@ -167,6 +169,7 @@ fn run_seeds(
     report_tiers(&summary, json);
     let reached = checks::report(&summary.tally, floors.as_ref(), json);
     coverage::report(&summary.coverage, coverage, json);
+    marks::report_swarm(&summary, coverage, json);
     Ok(if failed == 0 && reached { 0 } else { 6 })
 }
 

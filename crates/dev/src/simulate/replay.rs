@@ -1,8 +1,8 @@
 //! `sim replay`: reruns one seed or saved scenario.
 //!
-//! Exit code 6 means that an invariant was violated.
+//! Exit code 6 means that an invariant was violated, or that a declared coverage mark was missed.
 
-use super::{Failure, output, report};
+use super::{Failure, marks, output, report};
 use rgroups_sim::swarm;
 use rgroups_sim::swarm::{Configuration, Generator, RunSpecSource, Selection};
 use serde_json::json;
@@ -20,10 +20,7 @@ pub(super) fn run(
     let seed = source.parse::<u64>().ok();
     let scenario = match seed {
         Some(seed) => Configuration::draw(seed, &generator.run_spec(seed)),
-        None => std::fs::read_to_string(source)
-            .map_err(|e| Failure::run(format!("cannot read {source}: {e}")))?
-            .parse()
-            .map_err(|e| Failure::usage(format!("cannot parse {source}: {e}")))?,
+        None => load(Path::new(source))?,
     };
     let selected = scenario.selected(selection);
     if let Some(path) = save {
@@ -51,5 +48,20 @@ pub(super) fn run(
         None => format!("cargo dev sim replay {source}"),
     };
     report(&outcome, &command, json);
-    Ok(if outcome.violations.is_empty() { 0 } else { 6 })
+    if !hash_only {
+        marks::report_run(&outcome, json);
+    }
+    for mark in scenario.reaches.difference(&outcome.marks) {
+        anstream::eprintln!("the scenario does not reach {mark}");
+    }
+    let passed = outcome.violations.is_empty() && scenario.reaches.is_subset(&outcome.marks);
+    Ok(if passed { 0 } else { 6 })
+}
+
+/// Reads a saved scenario.
+pub(super) fn load(path: &Path) -> Result<Configuration, Failure> {
+    std::fs::read_to_string(path)
+        .map_err(|e| Failure::run(format!("cannot read {}: {e}", path.display())))?
+        .parse()
+        .map_err(|e| Failure::usage(format!("cannot parse {}: {e}", path.display())))
 }

@@ -12,3 +12,20 @@ fn sim_run_lists_uncovered_cells_only_on_request() {
     assert!(!mentions_coverage(&[]));
     assert!(mentions_coverage(&["--coverage"]));
 }
+
+#[test]
+fn sim_run_lists_unreached_marks() {
+    let ended = PROGRAM.run(&["sim", "run", "--seeds=1", "--members=2"]);
+    let list = ended.stdout.iter().find(|line| line.contains("unreached marks"));
+    assert!(list.is_some_and(|line| line.contains("rpc-covered-by-state")), "{ended:?}");
+}
+
+#[test]
+fn sim_reach_prints_a_scenario_only_if_a_seed_reaches_the_mark() {
+    let reach = ["sim", "reach", "sole-member-gets-no-state", "--states", "--seeds=1"];
+    let alone = PROGRAM.run(&[&reach[..], &["--members=1"]].concat());
+    assert_eq!(alone.code, Some(0), "{alone:?}");
+    assert_eq!(alone.stdout[0], "reaches sole-member-gets-no-state");
+    let pair = PROGRAM.run(&[&reach[..], &["--members=2"]].concat());
+    assert!(pair.code != Some(0) && pair.stdout.is_empty(), "{pair:?}");
+}

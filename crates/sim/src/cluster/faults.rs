@@ -8,6 +8,7 @@ use crate::addresses;
 use crate::connections::{Exit, Incarnation, Proxy};
 use crate::event_queue::ClockDrift;
 use crate::history::EventKind;
+use crate::marks::SimMark;
 use crate::network::{Host, Link};
 use bytes::Bytes;
 use rgroups_core::node::{Node, NodeEnv, Port, RawEvent, RawOp};
@@ -104,6 +105,7 @@ impl Cluster {
         }
         let member = &mut self.members[host.0];
         let restarts = member.incarnations as u16;
+        SimMark::RestartChangesMonitorPort.reach_if(restarts > 0 && plan.find("FD_SOCK").is_some());
         member.incarnations += 1;
         let incarnation_name = match member.incarnations {
             1 => name.to_owned(),
@@ -394,6 +396,7 @@ impl Cluster {
     /// Ends all partitions, rules, pauses, delays and consumption limits, and resets every link to
     /// `link`. Crashed nodes are not restarted.
     pub fn end_all_faults(&mut self, link: Link) {
+        SimMark::LinkQueueSurvivesHeal.reach_if(self.network.has_backlog(self.now()));
         self.network.reset_faults(link);
         self.streams.segment_limits.clear();
         self.network.drops_multicasts = false;

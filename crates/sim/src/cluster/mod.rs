@@ -38,6 +38,7 @@ use crate::coverage::Coverage;
 use crate::event_queue::EventQueue;
 use crate::filter::Rule;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, ResponseKind, SentMessage};
+use crate::marks::SimMark;
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
 use crate::traffic::Traffic;
@@ -468,7 +469,8 @@ impl Cluster {
         };
         let bypasses_order = match multicast && plan.find("SEQUENCER").is_some() {
             true => message.has(Flags::NO_TOTAL_ORDER),
-            false => message.has(Flags::NO_FC) && self.pending_sends.iter().any(overlaps),
+            false => SimMark::NoFcOverlapsPendingSend
+                .reach_if(message.has(Flags::NO_FC) && self.pending_sends.iter().any(overlaps)),
         };
         self.pending_sends.insert(id);
         // The RSVP flag alone makes a send synchronous, using the RSVP protocol's settings.

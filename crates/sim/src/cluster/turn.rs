@@ -12,6 +12,7 @@ use super::objects::is_object_op;
 use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
 use crate::history::{EventKind, MessageId, Phase};
+use crate::marks::{self, Mark};
 use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
@@ -219,6 +220,10 @@ impl Cluster {
     }
 
     fn record_trace(&mut self, incarnation: Incarnation, trace: Trace) {
+        // Marks stay out of the history, so that a new one changes no transcript.
+        if let Trace::Mark(mark) = trace {
+            return marks::record(Mark::Layer(mark));
+        }
         if let Trace::Purged { of, upto } = trace {
             let behind = self.lagging_members(incarnation, of, upto);
             if !behind.is_empty() {

@@ -11,6 +11,7 @@
 mod stream;
 
 use crate::filter_stream::filter_frames;
+use crate::marks::SimMark;
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::node::{Port, RawEvent, RawOp};
@@ -377,6 +378,7 @@ impl Streams {
             }
             ConnectionEvent::Retry { stream: id, from } => self.retry(id, from, cx),
             ConnectionEvent::KeepaliveTimeout(id) => {
+                SimMark::HalfOpenConnectionExpired.reach_if(self.streams.contains_key(&id));
                 self.arrive(id, End::Opener, Segment::Reset, cx)
             }
             ConnectionEvent::RetransmitTimeout { stream: id, from, stalled_since } => {

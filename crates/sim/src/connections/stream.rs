@@ -4,6 +4,7 @@
 //! notify a process.
 
 use super::{ConnectionEvent, Context, Effect, Incarnation, Kernel};
+use crate::marks::SimMark;
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
@@ -401,6 +402,7 @@ impl Stream {
         let side = self.side(end);
         side.state = EndState::Released;
         side.queued.clear();
+        SimMark::ClosedConnectionForgotten.reach_if(side.ended && !side.held.is_empty());
         side.has_gap |= !side.held.is_empty();
         side.held.clear();
         side.stalled_since = None;

@@ -9,6 +9,7 @@ use super::timeliness::view_at;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
+use crate::marks::SimMark;
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
 
@@ -103,13 +104,14 @@ fn witnessed_crashes_are_detected_promptly(
                 // it.
                 let prompt = !matches!(why, Evidence::Silence(_));
                 let since = before(f.at, bounds.merge());
+                let is_hidden = !prompt && follows_hidden_crash(h, c, incarnation, f.at);
                 // The fast path may fail after a recent fault other than a kill, after a recent
                 // power-off, or while the ring is still reconnecting after a departure.
                 let mut spans = faults.spans().iter();
                 let disturbed = spans
                     .any(|s| s.kind != FaultKind::Crash && s.from <= f.at && s.to >= since)
                     || last_power_off.is_some_and(|at| at >= since)
-                    || !prompt && follows_hidden_crash(h, c, incarnation, f.at)
+                    || SimMark::ExclusionFollowsHiddenCrash.reach_if(is_hidden)
                     || !prompt && f.at.since(last_departure) < RING_REPAIR;
                 let exemption = match (c.loss > 0.0, disturbed) {
                     (true, _) => Some(Exemption::LostSuspicion),

@@ -10,6 +10,7 @@ use super::{Exemption, Invariant, Violation, tally};
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId, Phase};
+use crate::marks::SimMark;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, OpId, Trace, VecMap};
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,7 +209,8 @@ fn succeeds_at_rest(h: &History, request: &StateRequest<'_>) -> Option<Violation
     }
     let view = h.views_of(request.requester_id).into_iter().rfind(|(i, _)| *i < request.began);
     let correct = match view.is_some_and(|(_, v)| v.members.len() == 1) {
-        true => matches!(request.ended, Some((_, StateTransferResult::NoOtherMember))),
+        true => SimMark::SoleMemberGetsNoState
+            .reach_if(matches!(request.ended, Some((_, StateTransferResult::NoOtherMember)))),
         false => request.provider(h).is_some(),
     };
     let outcome = request.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));

@@ -8,6 +8,7 @@ use super::Exemption;
 use crate::cluster::StateTransferResult;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry, MessageId};
+use crate::marks::SimMark;
 use rgroups_core::{OpId, Trace, Uuid, VecMap, View, ViewId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -232,6 +233,8 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
     for ((incarnation, id), at) in installed.into_iter().filter(|_| views == ViewFilter::Installed)
     {
         let Some(view) = known.get(&id) else { continue };
+        let is_seen = |member| h.views_of(member).iter().any(|(_, seen)| seen.id == id);
+        SimMark::ViewSeenByNoApplication.reach_if(!h.all_incarnations().any(is_seen));
         let event = EventKind::View(Arc::clone(view));
         entries.push((
             at,

@@ -6,6 +6,7 @@
 use super::{Invariant, Violation, is_after, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
+use crate::marks::SimMark;
 use crate::transcript;
 use rgroups_core::{Trace, Uuid, VecMap, View, ViewId};
 use std::collections::BTreeSet;
@@ -216,6 +217,11 @@ fn no_resurrection(
         let after =
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
+        let returns = views[first..].windows(2).any(|pair| {
+            let [(i, late), (_, next)] = pair else { return false };
+            *i > end && !late.contains(departed) && next.contains(departed)
+        });
+        SimMark::LateViewIsNoExclusion.reach_if(returns);
         let Some(excluded) = excluded else { continue };
         tally::checked(Invariant::NoResurrection, 1);
         if let Some((_, v)) = views[excluded..].iter().find(|(_, v)| v.contains(departed)) {

@@ -9,6 +9,7 @@ use super::faults::Faults;
 use super::{Conditions, Exemption, Invariant, Violation, WindowCapacity, exclusions, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
+use crate::marks::SimMark;
 use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use rgroups_core::{Time, Trace, Uuid};
 
@@ -74,7 +75,9 @@ fn window_overflow(
     let bounded = g.kind != WindowKind::UnicastReceive;
     let has_slots_for = |messages: u64| {
         let excess = messages.saturating_sub(w.messages + CONTROL_MESSAGES);
-        excess == 0 || excess <= no_fc_fragments(h, c, incarnation, g).min(w.messages)
+        excess == 0
+            || SimMark::NoFcExceedsWindowCapacity
+                .reach_if(excess <= no_fc_fragments(h, c, incarnation, g).min(w.messages))
     };
     let fits = |messages: u64, held: u64| {
         (!sends || has_slots_for(messages)) && (!bounded || held <= bytes)
@@ -90,6 +93,7 @@ fn window_overflow(
         fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
     };
     let holds = fits(g.messages, g.bytes);
+    SimMark::StateExceedsWindowBytes.reach_if(holds && sends && g.bytes + state > bytes);
     let exempt = (!holds && sends && fits_without_control()).then_some(Exemption::ControlTraffic);
     tally::violates(Invariant::BoundedBuffers, holds, exempt).then(|| {
         let (name, peer, kind) = (h.name(incarnation), h.name_of(g.peer), g.kind);

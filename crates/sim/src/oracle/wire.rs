@@ -11,6 +11,7 @@ use super::transfers::Transfers;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
+use crate::marks::SimMark;
 use rgroups_core::stack::app::OpResult;
 use rgroups_core::stack::query::WindowKind;
 use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, VecMap, View};
@@ -164,6 +165,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
                 overran.insert(*sender);
             }
             EventKind::Trace(Trace::Retransmitted { of, .. }) if overran.contains(of) => {
+                SimMark::RetransmissionAfterOverrun.reach_if(i >= from);
                 retransmitted += counted(true);
             }
             EventKind::Trace(Trace::Multicast { seqno }) if i < from => {
@@ -183,6 +185,7 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
             EventKind::Trace(Trace::Retransmitted { to, of, seqno })
                 if pre_join.was_requested(*of, *seqno, *to) =>
             {
+                SimMark::RetransmissionLongAfterJoin.reach_if(joined.keys().all(has_joined));
                 retransmitted += counted(true);
             }
             EventKind::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
@@ -191,8 +194,11 @@ fn retransmissions(h: &History, c: &Conditions) -> Option<Violation> {
                 // therefore exempt while a state transfer or a slow reader delays the
                 // acknowledgement.
                 let is_waiting = pending_syncs.get(&incarnation).is_some_and(|s| !s.is_empty());
-                let held = (is_waiting && !slow_readers.is_empty())
+                let held = SimMark::RetransmissionForSlowReader
+                    .reach_if(is_waiting && !slow_readers.is_empty())
                     || h.incarnation_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
+                SimMark::RetransmissionDuringFetch
+                    .reach_if(held && is_waiting && !begins && slow_readers.is_empty());
                 retransmitted +=
                     counted(begins || held || is_older(&before, *of, Some(*to), *seqno));
             }

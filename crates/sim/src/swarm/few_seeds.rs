@@ -5,6 +5,7 @@ use super::{Configuration, Profile};
 use crate::addresses;
 use crate::cluster::{Cluster, transport_addresses};
 use crate::discovery::Records;
+use crate::marks::SimMark;
 use crate::network::Host;
 use crate::oracle::convergence::alive_at;
 use crate::oracle::{Invariant, Violation};
@@ -60,6 +61,9 @@ impl FewSeeds {
         let hosts = alive_at(h, h.entries.len()).into_iter().map(|i| h.incarnations[i.0].host);
         let live: Vec<SocketAddr> = hosts.map(addresses::transport).collect();
         if !live.iter().any(|at| self.listed.contains(at)) {
+            let healed_at = h.phase(crate::history::Phase::Healed).map(|i| h.entries[i].at);
+            SimMark::LastSeedEndsAfterFaults
+                .reach_if(!live.is_empty() && healed_at.is_some_and(|at| at < cluster.now()));
             self.listed.extend(live.first());
             self.records.set(self.listed.clone());
         }

@@ -27,7 +27,7 @@ pub use run::{
     Outcome, Stats, check_packet_size_independence, replay, run_configuration, run_seed,
 };
 
-pub use shrink::{Selection, ShrinkResult, shrink};
+pub use shrink::{Selection, ShrinkResult, shrink, shrink_to_marks};
 pub use trigger::Trigger;
 
 use std::fmt;

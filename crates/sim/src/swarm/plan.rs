@@ -108,6 +108,8 @@ pub struct StackParams {
     pub state_window: Option<u64>,
     /// `SEQUENCER.uniform`, if the stack has SEQUENCER.
     pub uniform: bool,
+    /// `NAKACK2.discard_delivered_msgs`, which disables tail repair. Only saved scenarios set it.
+    pub discard_delivered_msgs: bool,
 }
 
 /// The transports' default `max_size`.
@@ -136,6 +138,7 @@ impl Default for StackParams {
             max_size: MAX_SIZE,
             state_window: None,
             uniform: false,
+            discard_delivered_msgs: false,
         }
     }
 }
@@ -211,6 +214,9 @@ impl StackParams {
         };
         let credits = self.max_credits.to_string();
         let mut base = base;
+        if self.discard_delivered_msgs {
+            base = base.with("NAKACK2", "discard_delivered_msgs", "true");
+        }
         for pool in ["MFC", "UFC"] {
             base = base.with(pool, "max_credits", &credits);
             if let Some(percent) = self.min_threshold {

@@ -2,6 +2,7 @@
 
 use super::{Outcome, RunSpecSource, Stats, run_seed};
 use crate::coverage::Coverage;
+use crate::marks::Mark;
 use crate::oracle::tally::Tally;
 use rgroups_core::VecMap;
 use rgroups_core::plan::Tier;
@@ -23,6 +24,8 @@ pub struct Summary {
     pub coverage: Coverage,
     /// The number of cases that the oracles (invariant checkers) checked and exempted.
     pub tally: Tally,
+    /// For each coverage mark that was reached, the seeds that reached it, in no particular order.
+    pub marks: VecMap<Mark, Vec<u64>>,
 }
 
 /// Runs `seeds` on `threads` threads.
@@ -73,9 +76,17 @@ impl Summary {
         self.failures.iter().filter(|o| o.tier == tier).count()
     }
 
+    /// Returns the [placed](Mark::placed) marks that no seed reached.
+    pub fn unreached_marks(&self) -> impl Iterator<Item = Mark> {
+        Mark::placed().filter(|mark| !self.marks.contains_key(mark))
+    }
+
     fn add(&mut self, mut o: Outcome) {
         self.coverage.add(std::mem::take(&mut o.coverage));
         self.tally.add(&o.tally);
+        for mark in &o.marks {
+            self.marks.entry(*mark).or_default().push(o.seed);
+        }
         self.seeds += 1;
         *self.seeds_by_tier.entry(o.tier).or_default() += 1;
         self.total.messages += o.stats.messages;

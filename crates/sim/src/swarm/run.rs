@@ -13,6 +13,7 @@ use crate::cluster::{Cluster, Outgoing, OutgoingRpc, RpcBehaviour, Settings};
 use crate::coverage::Coverage;
 use crate::discovery::Store;
 use crate::history::{EventKind, MessageId, Phase};
+use crate::marks::{self, Mark, SimMark};
 use crate::network::Link;
 use crate::oracle;
 use crate::oracle::tally::Tally;
@@ -47,6 +48,8 @@ pub struct Outcome {
     pub coverage: Coverage,
     /// The cases that the oracles checked and exempted.
     pub tally: Tally,
+    /// The coverage marks that the run reached.
+    pub marks: BTreeSet<Mark>,
 }
 
 /// The statistics of a run.
@@ -115,6 +118,12 @@ pub fn check_packet_size_independence(c: &Configuration) -> Vec<Violation> {
 /// Runs a configuration. The returned transcript is empty unless `keep_lines` is set.
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
+    let ((outcome, lines), marks) = marks::collect(|| run_and_check(c, keep_lines));
+    (Outcome { marks, ..outcome }, lines)
+}
+
+/// Like [`run_configuration`], but leaves [`Outcome::marks`] empty.
+fn run_and_check(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
     let tier = c.plan().tier();
     if let Err(why) = c.validate() {
         let violations = vec![Violation::new(Invariant::ValidPlan, why)];
@@ -134,12 +143,22 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
         }
         violations
     });
+    marks::record_exemptions(&tally);
     let stats = stats(&cluster);
     let hash = cluster.transcript().hash();
     let lines = cluster.transcript().lines().to_vec();
     let coverage = cluster.coverage();
     (
-        Outcome { seed: c.seed, tier, violations, transcript_hash: hash, stats, coverage, tally },
+        Outcome {
+            seed: c.seed,
+            tier,
+            violations,
+            transcript_hash: hash,
+            stats,
+            coverage,
+            tally,
+            marks: BTreeSet::new(),
+        },
         lines,
     )
 }
@@ -449,6 +468,7 @@ impl Run {
         // A suspicion that arose before the faults ended can still change the view, so wait for one
         // more round of failure detection.
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));
+        SimMark::ConvergenceAwaitsState.reach_if(self.cluster.fetches_are_pending());
         // A member delivers no views while its state transfer is pending, so also wait until all
         // transfers have completed or timed out.
         self.cluster.run_until(bound, |c| is_one_group(c) && !c.fetches_are_pending());
@@ -516,14 +536,18 @@ impl Run {
                 }
             }
             seen = c.history().entries.len();
-            open.is_empty() && flushes.is_empty() && !c.operations_are_pending()
+            let others_ended = open.is_empty() && !c.operations_are_pending();
+            SimMark::FinalRoundAwaitsFlush.reach_if(others_ended && !flushes.is_empty());
+            others_ended && flushes.is_empty()
         });
         // Every member may still have a queue of accepted messages, and all share the network.
         let further_queues = names.len().saturating_sub(10) as u64;
         // All of the round's multicasts may be in these queues, and must pass each receiver's link.
         let bytes = (names.len() * MULTICASTS * size) as u64;
         let transmission = c.link.bandwidth.map_or(0, |rate| bytes.div_ceil(rate));
-        self.cluster.run_for(Duration::from_secs(transmission.max(2 + 2 * further_queues)));
+        let queueing = 2 + 2 * further_queues;
+        SimMark::FinalRoundAwaitsSlowLinks.reach_if(transmission > queueing);
+        self.cluster.run_for(Duration::from_secs(transmission.max(queueing)));
         if c.run_spec.calls {
             // These RPCs meet no backpressure, so their response times are checked too.
             self.call_from_all(&names, None, RpcBehaviour::Respond);

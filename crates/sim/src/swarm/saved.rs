@@ -6,7 +6,7 @@
 //!
 //! Most settings are named after the field that they set. `windows` selects NAKACK4 and UNICAST4,
 //! with their capacity in messages and bytes. `drift` lists each node's clock rate error in parts
-//! per million.
+//! per million. Each `reaches` line names a [coverage mark](crate::marks::Mark).
 
 use super::action::{Seconds, seconds};
 use super::plan::StackParams;
@@ -14,6 +14,7 @@ use super::{Configuration, Feature, Profile, RunSpec, Stack, node_name};
 use crate::network::Link;
 use crate::oracle::WindowCapacity;
 use crate::script::Words;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -23,6 +24,9 @@ const MAX_MEMBERS: usize = 100;
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (run_spec, t, link) = (&self.run_spec, &self.stack_params, &self.link);
+        for mark in &self.reaches {
+            writeln!(f, "reaches {mark}")?;
+        }
         writeln!(
             f,
             "seed {}\nprofile {}\nmembers {}",
@@ -37,6 +41,9 @@ impl fmt::Display for Configuration {
         }
         if t.uniform {
             writeln!(f, "uniform")?;
+        }
+        if t.discard_delivered_msgs {
+            writeln!(f, "discard_delivered_msgs")?;
         }
         writeln!(f, "transport {}", t.transport.name())?;
         if let Some(w) = &t.windows {
@@ -96,6 +103,7 @@ impl FromStr for Configuration {
             largest: 0,
             padding: 0,
             metadata: false,
+            reaches: BTreeSet::new(),
         };
         for (i, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default();
@@ -123,6 +131,9 @@ impl Configuration {
         let Ok(key) = w.next("a setting") else { return Ok(()) };
         let (run_spec, t) = (&mut self.run_spec, &mut self.stack_params);
         match key {
+            "reaches" => {
+                self.reaches.insert(w.next("a coverage mark")?.parse()?);
+            }
             "seed" => self.seed = w.number(key)?,
             "profile" => run_spec.profile = w.next(key)?.parse()?,
             "members" => run_spec.members = w.number(key)?,
@@ -133,6 +144,7 @@ impl Configuration {
             }
             "metadata" => self.metadata = true,
             "uniform" => t.uniform = true,
+            "discard_delivered_msgs" => t.discard_delivered_msgs = true,
             "transport" => t.transport = w.next(key)?.parse()?,
             "windows" => {
                 run_spec.stack = Stack::WindowBased;

@@ -2,14 +2,15 @@
 //!
 //! Events are removed as long as the same invariant is still violated: first all events of a node,
 //! then ever smaller ranges. The result is a short script that fails like the seed, and is replayed
-//! by listing the indices of its events.
+//! by listing the indices of its events. A passing run is shrunk in the same way, for as long as it
+//! reaches its coverage marks.
 
 use super::action::Seconds;
 use super::draw::{Action, Configuration};
 use super::run::run_configuration;
-use super::{RunSpec, node_name};
+use super::{Outcome, RunSpec, node_name};
 use crate::network::Link;
-use crate::oracle::{Invariant, Violation};
+use crate::oracle::Violation;
 use rgroups_core::Duration;
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -90,19 +91,45 @@ pub fn shrink(
     let drawn = Configuration::draw(seed, run_spec);
     let violations = run_configuration(&drawn, false).0.violations;
     let invariant = violations.first()?.invariant;
+    let fails = |outcome: &Outcome| outcome.violations.iter().any(|v| v.invariant == invariant);
+    Some(minimize(&drawn, violations, &fails, within, progress))
+}
+
+/// Shrinks `scenario` to the events that it needs to reach its marks, taking about `within` of
+/// wall-clock time at most. Returns `None` if it misses a mark or violates an invariant.
+#[must_use]
+pub fn shrink_to_marks(scenario: &Configuration, within: Duration) -> Option<Configuration> {
+    let passes = |outcome: &Outcome| {
+        outcome.violations.is_empty() && scenario.reaches.is_subset(&outcome.marks)
+    };
+    if !passes(&run_configuration(scenario, false).0) {
+        return None;
+    }
+    let shrunk = minimize(scenario, Vec::new(), &passes, within, &mut |_| {});
+    Some(scenario.selected(&shrunk.selection))
+}
+
+/// Removes events from `drawn`, which has these `violations`, while the outcome `is_wanted`.
+fn minimize(
+    drawn: &Configuration,
+    violations: Vec<Violation>,
+    is_wanted: &dyn Fn(&Outcome) -> bool,
+    within: Duration,
+    progress: &mut dyn FnMut(usize),
+) -> ShrinkResult {
     let all: Vec<usize> = (0..drawn.schedule.len()).collect();
     let mut shrinker = Shrinker {
         best: Selection { only: Some(all), quiet: false },
         violations,
-        drawn: &drawn,
-        invariant,
+        drawn,
+        is_wanted,
         deadline: Instant::now().checked_add(within),
         runs: 1,
         progress,
     };
     let quiet = Selection { quiet: true, ..shrinker.best.clone() };
     shrinker.attempt(quiet);
-    for node in (0..run_spec.members).map(node_name) {
+    for node in (0..drawn.run_spec.members).map(node_name) {
         shrinker.try_remove(|a| a.node() == Some(&node));
     }
     shrinker.try_remove(|a| matches!(a, Action::Send(..)));
@@ -112,16 +139,16 @@ pub fn shrink(
     let Shrinker { best, violations, runs, .. } = shrinker;
     let script = drawn.selected(&best).script();
     let drawn = drawn.schedule.len();
-    Some(ShrinkResult { selection: best, drawn, script, violations, runs, minimal })
+    ShrinkResult { selection: best, drawn, script, violations, runs, minimal }
 }
 
-/// The state of the search for a smaller failing selection.
+/// The state of the search for a smaller selection.
 struct Shrinker<'a> {
     /// The complete configuration of the seed.
     drawn: &'a Configuration,
-    /// The invariant that a smaller selection must still violate.
-    invariant: Invariant,
-    /// The smallest selection found that still violates `invariant`.
+    /// Whether a selection with this outcome is adopted.
+    is_wanted: &'a dyn Fn(&Outcome) -> bool,
+    /// The smallest selection that was adopted.
     best: Selection,
     violations: Vec<Violation>,
     /// The wall-clock deadline, if there is one.
@@ -140,21 +167,21 @@ impl Shrinker<'_> {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    /// Runs `selection`. If it violates the same invariant, adopts it and returns `true`.
+    /// Runs `selection`. If its outcome is wanted, adopts it and returns `true`.
     fn attempt(&mut self, selection: Selection) -> bool {
         if self.timed_out() {
             return false;
         }
         self.runs += 1;
-        let found = run_configuration(&self.drawn.selected(&selection), false).0.violations;
-        let fails = found.iter().any(|v| v.invariant == self.invariant);
-        if fails {
-            self.best = selection;
-            self.violations = found;
-            let left = self.remaining_events().len();
-            (self.progress)(left);
+        let outcome = run_configuration(&self.drawn.selected(&selection), false).0;
+        if !(self.is_wanted)(&outcome) {
+            return false;
         }
-        fails
+        self.best = selection;
+        self.violations = outcome.violations;
+        let left = self.remaining_events().len();
+        (self.progress)(left);
+        true
     }
 
     /// Like `attempt`, with only the events at these schedule indices.

@@ -24,7 +24,7 @@ use crate::types::small_map::SmallMap;
 use crate::wire::{Address, Flags, Hints};
 use crate::{
     AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
-    Interests, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, Protocol, Query,
+    Interests, Mark, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, Protocol, Query,
     Replied, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewId,
     Withdrawal,
 };
@@ -151,6 +151,7 @@ impl Admission {
             && send.op.is_some()
             && let Some((level, timeout)) = cx.ask_below(|reply| Query::SyncDefaults(reply))
         {
+            cx.mark(Mark::RsvpFlagSetsDeadline);
             // The timeout starts now, and so includes the wait for credit.
             send.sync = Some(send::AckOptions { level, timeout: Some(timeout), to: None });
         }
@@ -490,6 +491,13 @@ impl Admission {
             let first_goes = queue.front().is_some_and(|w| which(*key, w).is_some());
             queue.retain_mut(|w| match which(*key, w) {
                 Some(why) => {
+                    cx.mark_if(Mark::SendToDepartedRefusedDuringFetch, || {
+                        matches!(why, SendRefusal::NotMember(_))
+                            && self
+                                .operations
+                                .values()
+                                .any(|at| matches!(at, PendingLocation::StateTransfer))
+                    });
                     self.totals.remove(w);
                     cx.discard(&mut w.msg, why);
                     cx.arm(RETRY, cx.now);

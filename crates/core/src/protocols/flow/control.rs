@@ -18,9 +18,9 @@ use crate::types::capabilities;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
     AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent,
-    FrequentEvents, Group, Interests, MembershipEvent, Message, MessageRun, OpId, Pool, Protocol,
-    Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, VecMap, ViewChange,
-    Withdrawal,
+    FrequentEvents, Group, Interests, Mark, MembershipEvent, Message, MessageRun, OpId, Pool,
+    Protocol, Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, VecMap,
+    ViewChange, Withdrawal,
 };
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -126,6 +126,9 @@ impl Protocol for FlowControl {
         // for it now. Otherwise a later fragment of the same message might have to wait for credit
         // that can never suffice.
         if length > limit {
+            cx.mark_if(Mark::UnchargedMessageTooLarge, || {
+                self.accounts.len() == 1 && msg.hints.contains(Hints::DONT_LOOPBACK)
+            });
             self.refused.refuse(msg, SendRefusal::TooLarge { size: length, limit }, cx);
             return Flow::Stop;
         }
@@ -661,9 +664,15 @@ impl FlowControl {
             let Some(mut queue) = self.queues.remove(&dest) else { continue };
             let taken = queue.withdraw(op, cx.now);
             self.put_back(dest, queue, cx);
+            cx.mark_if(Mark::LeadingFragmentsWithdrawn, || {
+                taken.first().is_some_and(|w| w.msg.token.is_none())
+            });
             let any = !taken.is_empty();
             for mut w in taken {
                 self.uncount_queued(&w);
+                cx.mark_if(Mark::SyncSendExpiresWithoutCredit, || {
+                    cause == Withdrawal::Expired && w.msg.has(Flags::RSVP)
+                });
                 let why = cause.refusal(|| by.clone());
                 cx.discard(&mut w.msg, why);
             }

@@ -16,7 +16,7 @@ use crate::types::capabilities;
 use crate::wire::header::FcHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
-    Batch, Consumed, Cx, DropReason, Message, Mutant, Pool, Query, Receipt, Trace, Uuid, wire,
+    Batch, Consumed, Cx, DropReason, Mark, Message, Mutant, Pool, Query, Receipt, Trace, Uuid, wire,
 };
 use alloc::vec::Vec;
 
@@ -220,6 +220,7 @@ impl FlowControl {
                 // GMS defers the multicasts that follow a pending view. With view synchrony, reliable
                 // multicast holds them instead, and releases them only after the view is installed.
                 if cx.group().pending_view.is_some() || are_multicasts_held(cx) {
+                    cx.mark_if(Mark::CreditRequestDuringPendingView, || !are_multicasts_held(cx));
                     return true;
                 }
                 WindowKind::Multicast

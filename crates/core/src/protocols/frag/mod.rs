@@ -28,9 +28,9 @@ use crate::stack::size;
 use crate::types::capabilities;
 use crate::wire::Hints;
 use crate::{
-    Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, MembershipEvent,
-    Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec,
-    StateEvent, Traffic, wire,
+    Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, Mark,
+    MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal,
+    SendToken, Spec, StateEvent, Traffic, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -273,7 +273,7 @@ impl Protocol for Frag2 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             // Flow control has refused its part of the envelopes by now. The others wait in the
-            // reliable layers and count as sent. They are cancelled if a later view discards them.
+            // reliable layers and count as sent.
             for send in self.sending.values_mut() {
                 if matches!(send.awaited, Awaited::Last(_)) {
                     cx.resolve_if_awaited(send.token.take(), Ok(()));
@@ -284,7 +284,13 @@ impl Protocol for Frag2 {
             self.assembler.merge(view, |route| match route.position {
                 StreamPosition::Multicast { of, seqno } if route.sequencer.is_some() => {
                     let boundary = cx.ask_below(|reply| Query::MergeBoundary(of, reply));
-                    !view.reunites(of) || Some(seqno) <= boundary
+                    let is_outdated = !view.reunites(of) || Some(seqno) <= boundary;
+                    cx.mark_if(Mark::OwnSubgroupFragmentsDiscarded, || !view.reunites(of));
+                    cx.mark_if(Mark::FragmentsBeforeBoundaryDiscarded, || {
+                        view.reunites(of) && is_outdated
+                    });
+                    cx.mark_if(Mark::FragmentsOfMergedViewKept, || !is_outdated);
+                    is_outdated
                 }
                 StreamPosition::Multicast { .. } | StreamPosition::Unicast { .. } => false,
             });
@@ -314,8 +320,11 @@ impl Protocol for Frag2 {
             delivered.is_none_or(|delivered| delivered.wrapping_sub(seqno) >= 0)
         };
         let interrupted = |Route { position, sequencer }| {
-            sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
-                || cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
+            let is_interrupted = sequencer
+                .is_some_and(|s| cx.group().members().first() != Some(&s))
+                || cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false);
+            cx.mark_if(Mark::InterruptedMessageDiscarded, || is_interrupted);
+            is_interrupted
         };
         self.assembler.discard_uncompletable(arrived);
         self.assembler.discard_interrupted(interrupted);

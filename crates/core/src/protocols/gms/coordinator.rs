@@ -14,8 +14,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{self, Address, Flags, ProtId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, MembershipEvent, Message, Query, StabilityEvent, Time, Uuid, View,
-    ViewId,
+    Cx, Digest, Dir, DropReason, Mark, MembershipEvent, Message, Query, StabilityEvent, Time, Uuid,
+    View, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -77,6 +77,10 @@ impl Gms {
                 cx.send_down(rejection.wire.with_extension(challenge));
             }
             if !is_echoed {
+                cx.mark_if(Mark::JoinChallengedAfterMerge, || {
+                    !is_deferred && !self.has_removed(src)
+                });
+                cx.mark_if(Mark::RemovedMemberChallenged, || self.has_removed(src));
                 return;
             }
         }
@@ -146,6 +150,9 @@ impl Gms {
             return;
         }
         let mut digest = self.view_start_digest.clone().or_else(|| self.digest_for(&view, &[], cx));
+        cx.mark_if(Mark::JoinerOfPredecessorAnswered, || {
+            self.admissions.digest_of(joiner).is_some()
+        });
         let own_first = self.joiner_digests.get(&joiner).map(Arc::as_ref);
         let first = self.admissions.digest_of(joiner).or(own_first);
         if let (Some(digest), Some(first)) = (&mut digest, first) {
@@ -231,6 +238,10 @@ impl Gms {
         if !self.requests.volunteers.is_empty() {
             self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
         }
+        cx.mark_if(Mark::JoinerOfPendingViewInherited, || {
+            base.id.creator != local
+                && base.members.iter().any(|m| view.contains(*m) && !self.is_member(*m))
+        });
         let is_pending = self.needs_tail_repair(&view, cx);
         if is_pending {
             // A successor needs the joiners' addresses if this member fails before it installs.

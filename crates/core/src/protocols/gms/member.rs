@@ -10,7 +10,7 @@ use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
-    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, Mutant, Query,
+    Cx, Digest, Dir, DropReason, GroupChange, Mark, MembershipEvent, Message, Mutant, Query,
     StabilityEvent, Uuid, View, ViewChange,
 };
 use alloc::sync::Arc;
@@ -52,6 +52,7 @@ impl Gms {
         if id.id <= current.id.id && !self.replaces_pending(&announced) {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
+                cx.mark(Mark::RetransmittedViewAcknowledged);
                 self.acknowledge_view(src, id.id, true, cx);
             }
             return self.send_missed_view(src, &announced, cx);
@@ -253,6 +254,13 @@ impl Gms {
     /// Removes the requests that `view` fulfils. Joiners retry with a new coordinator themselves,
     /// but leavers may be gone before they can, so known leaves are forwarded.
     fn update_requests(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
+        cx.mark_if(Mark::MergeClearsSuspicion, || {
+            view.reunited.iter().any(|m| self.requests.is_suspected(*m))
+        });
+        cx.mark_if(Mark::MergeClearsBlocker, || {
+            view.is_merge()
+                && self.blockers.iter().any(|m| view.keeps(*m) && self.requests.is_suspected(*m))
+        });
         // No member blocks this view any more, and a suspicion from before a merge says nothing
         // about a member of another subgroup.
         for m in core::mem::take(&mut self.blockers).iter().chain(view.reunited.iter()) {
@@ -267,6 +275,9 @@ impl Gms {
         // admitting it again as a new member would make that subgroup deliver its messages twice. A
         // joiner that still wants to join repeats its request.
         if acting != Some(local) || view.is_merge() {
+            cx.mark_if(Mark::MergeDropsQueuedJoin, || {
+                acting == Some(local) && self.requests.joiners().next().is_some()
+            });
             self.requests.forget_joiners();
         }
         if acting == Some(local) {

@@ -95,6 +95,11 @@ impl Requests {
         self.leavers.contains(&member)
     }
 
+    /// Returns whether `member` is suspected.
+    pub(super) fn is_suspected(&self, member: Uuid) -> bool {
+        self.suspects.contains(&member)
+    }
+
     /// Returns whether `member` is leaving or suspected.
     pub(super) fn is_departing(&self, member: Uuid) -> bool {
         self.leavers.contains(&member) || self.suspects.contains(&member)

@@ -6,7 +6,7 @@
 
 use super::synchrony::is_synchronous;
 use crate::types::capabilities;
-use crate::{AppEvent, Cx, Query, Trace, Uuid, ViewChange};
+use crate::{AppEvent, Cx, Mark, Query, Trace, Uuid, ViewChange};
 use alloc::vec::Vec;
 
 /// Raises `FlushIncomplete` if the change to `view` leaves a tail unrepaired.
@@ -14,6 +14,8 @@ pub(super) fn report_unrepaired_tails(view: &ViewChange, cx: &mut Cx<'_>) {
     let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some();
     let of = unrepaired_senders(view, cx.local(), ordered);
     if !of.is_empty() {
+        cx.mark_if(Mark::ReplacedSequencerReported, || of.iter().any(|m| view.keeps(*m)));
+        cx.mark_if(Mark::ReunitedSequencerReported, || of.iter().any(|m| view.reunites(*m)));
         cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
         cx.notify_app(AppEvent::FlushIncomplete { of });
     }

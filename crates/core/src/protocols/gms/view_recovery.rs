@@ -6,7 +6,7 @@
 //! when an unknown sender's message arrives, and then requests the view.
 
 use super::{Gms, Role, VIEW_RECOVERY, payload};
-use crate::{Cx, Evidence, Query, Uuid};
+use crate::{Cx, Evidence, Mark, Query, Uuid};
 use core::time::Duration;
 
 /// Delay before the first request. Evidence of a view can arrive while its announcement is in
@@ -64,6 +64,8 @@ impl Gms {
         let is_blocked = !suspects.is_empty() || cx.group().calls_pending;
         let limit = if is_blocked { MAX_TIME_BEHIND_WHILE_BLOCKED } else { MAX_TIME_BEHIND };
         if now.since(*self.recovery.behind_since.get_or_insert(now)) >= limit {
+            cx.mark_if(Mark::SplitOffWithSuspects, || !suspects.is_empty());
+            cx.mark_if(Mark::SplitOffWithPendingOperations, || is_blocked && suspects.is_empty());
             let members = cx.group().members().to_vec();
             self.suspect_blockers(&members, Evidence::NewerView, cx);
         }

@@ -13,7 +13,7 @@ use crate::protocols::flow::{FragmentRefusal, fragment_of, message_range};
 use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::Hints;
 use crate::{
-    AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, SendToken, Time,
+    AppEvent, Cx, Dir, Flow, FlowEvent, Mark, Message, OpId, Pool, SendRefusal, SendToken, Time,
     TimerKey, Trace, Uuid, VecMap, Withdrawal,
 };
 use alloc::collections::VecDeque;
@@ -172,6 +172,9 @@ impl Backlog {
         cx: &mut Cx<'_>,
     ) -> Option<Message> {
         if !self.queued(dest).next().is_some_and(fits) {
+            cx.mark_if(Mark::BacklogReleasesSeveralUnicasts, || {
+                dest.is_some() && self.released.len() > 1
+            });
             for token in self.released.drain(..) {
                 cx.resolve(token, Ok(()));
             }
@@ -197,6 +200,10 @@ impl Backlog {
         by: impl Fn(Option<Uuid>) -> Vec<Uuid>,
         cx: &mut Cx<'_>,
     ) {
+        cx.mark_if(Mark::BacklogWithdrawsSeveralCopies, || {
+            let has_copy = |queue: &&Queue| queue.list.iter().any(|w| w.op() == Some(op));
+            self.queues.values().filter(has_copy).count() > 1
+        });
         let was_full = self.is_full();
         for dest in self.queues.keys().copied().collect::<Vec<_>>() {
             let Some(queue) = self.queues.get_mut(&dest) else { continue };

@@ -16,7 +16,9 @@ use crate::types::small_map::SmallMap;
 use crate::wire::envelope::{AckRequest, AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{Batch, Consumed, Cx, Disposition, Message, Pool, SyncLevel, Time, Uuid, View, wire};
+use crate::{
+    Batch, Consumed, Cx, Disposition, Mark, Message, Pool, SyncLevel, Time, Uuid, View, wire,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -163,7 +165,14 @@ impl Rsvp {
         self.acks.tracker.track_message(lane, m, &self.streams);
         let Some(AckRequest { id, level }) = self.request_of(lane, m, cx) else { return };
         let src = source.0;
-        let received = || Some(self.streams.position(crate::stack::queued::Path::Ordered, cx)?.1);
+        let received = || {
+            let (sequencer, seqno) =
+                self.streams.position(crate::stack::queued::Path::Ordered, cx)?;
+            cx.mark_if(Mark::AckAwaitsEarlierTerm, || {
+                !super::coverage::is_delivered((sequencer, true), seqno, cx)
+            });
+            Some(seqno)
+        };
         let coverage = self.streams.coverage_of(m, received);
         for extension in m.headers.extensions() {
             if let Extension::Follows(last) = *extension
@@ -279,7 +288,10 @@ impl Rsvp {
             AckResult::Received => Flags::RSVP | Flags::OOB,
             // In order, so that it cannot overtake the acknowledgement.
             AckResult::Missed => Flags::RSVP,
-            _ if self.acks.failure_reported_to.contains(&to) => Flags::RSVP | Flags::DONT_BUNDLE,
+            _ if self.acks.failure_reported_to.contains(&to) => {
+                cx.mark_if(Mark::AckFollowsFailure, || result != AckResult::Failed);
+                Flags::RSVP | Flags::DONT_BUNDLE
+            }
             _ => Flags::RSVP | Flags::DONT_BUNDLE | Flags::OOB,
         };
         self.acks.sent += 1;

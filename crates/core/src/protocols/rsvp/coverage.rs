@@ -16,7 +16,7 @@ use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
 use crate::wire::{Extension, Flags};
-use crate::{Cx, Message, Mutant, Query, Uuid, ViewChange};
+use crate::{Cx, Mark, Message, Mutant, Query, Uuid, ViewChange};
 
 /// The last covered message in each stream of a sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -210,7 +210,11 @@ impl StreamState {
             Some((by, since)) if since <= at.view => is_delivered((by, true), at.number, cx),
             // That sequencer's term has ended. This member delivers no more of its stream after the
             // view change, so only the messages of skipped views remain.
-            Some((by, _)) => self.skipped_upto.is_none_or(|n| is_delivered((by, true), n, cx)),
+            Some((by, _)) => {
+                let has_all = self.skipped_upto.is_none_or(|n| is_delivered((by, true), n, cx));
+                cx.mark_if(Mark::AckAwaitsSkippedView, || !has_all);
+                has_all
+            }
             None => true,
         };
         // If the sender has replaced the unicast connection, missing messages of the old one never
@@ -219,7 +223,10 @@ impl StreamState {
         // no longer waits for that receiver's acknowledgements.
         let is_replaced = |conn_id| {
             let position = StreamPosition::Unicast { of: source.0, conn_id };
-            cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
+            let is_interrupted =
+                cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false);
+            cx.mark_if(Mark::AckSkipsReplacedConnection, || is_interrupted);
+            is_interrupted
         };
         let has_own_stream =
             |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);

@@ -28,8 +28,8 @@ use crate::types::capabilities;
 use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered, StreamSeqnos};
 use crate::wire::{self, Flags};
 use crate::{
-    AckEvent, Cx, Digest, Dir, Disposition, Duration, Message, OpId, Priority, Query, SendToken,
-    StabilityEvent, Time, TimerKey, Uuid, VecMap, ViewChange,
+    AckEvent, Cx, Digest, Dir, Disposition, Duration, Mark, Message, OpId, Priority, Query,
+    SendToken, StabilityEvent, Time, TimerKey, Uuid, VecMap, ViewChange,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -65,6 +65,11 @@ pub(super) struct Flushes {
 }
 
 impl Flushes {
+    /// Returns whether a flush waits for this member to reach its target.
+    pub(super) fn has_targets(&self) -> bool {
+        !self.targets.is_empty()
+    }
+
     /// Records the disposition of consumed multicasts.
     pub(super) fn note(&mut self, lane: Lane, disposition: Disposition, members: &[Uuid]) {
         self.readership.record(lane, disposition);
@@ -456,6 +461,7 @@ impl Rsvp {
         cx: &mut Cx<'_>,
     ) {
         let key = (caller, number);
+        cx.mark_if(Mark::FlushTargetOfLaterView, || target.view > self.streams.view());
         if target.view <= self.streams.view() && !self.flushes.targets.contains_key(&key) {
             let pairs = target.streams.iter().filter(|(m, _)| cx.is_member(*m));
             let sent: Digest = pairs

@@ -31,7 +31,7 @@ use crate::wire::ProtId;
 use crate::wire::envelope::AckProbe;
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
-    Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
+    Interests, Mark, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
     SendRefusal, Spec, StabilityEvent, TimerKey, Traffic, Uuid,
 };
 use acks::PendingAcks;
@@ -263,11 +263,13 @@ impl Protocol for Rsvp {
             self.fail_dropped(cx);
         }
         if !self.acks.acked_in_window.is_empty() {
+            cx.mark(Mark::EarlyAckForgotten);
             self.acks.acked_in_window.clear();
         }
         // After this member has left it has no view, and the steps below would wrongly treat every
         // sender as departed, so they are skipped.
         if cx.group().view.is_none() {
+            cx.mark_if(Mark::FlushUnansweredAfterLeave, || self.flushes.has_targets());
             return;
         }
         self.acknowledge_ready(cx);

@@ -12,7 +12,7 @@ use super::flush::unreliable_message;
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::types::capabilities;
 use crate::wire::envelope::{AckProbe, AckResult, Extension};
-use crate::{Cx, Message, Uuid, ViewId};
+use crate::{Cx, Mark, Message, Uuid, ViewId};
 
 /// Maximum number of probes that are answered per turn. The senders repeat the others.
 const MAX_PROBES: usize = 8192;
@@ -92,6 +92,7 @@ impl Rsvp {
             if self.streams.has_delivered(source, &position, cx)
                 && !self.acks.has_pending_ack(source, probe.id)
             {
+                cx.mark_if(Mark::MissedOrderedSendReported, || !probe.own_stream);
                 self.respond(from, probe.id, AckResult::Missed, cx);
             }
         }

@@ -13,8 +13,8 @@ use crate::wire::envelope::{AckRequest, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
-    AckEvent, AppEvent, Cx, Dir, Flow, Message, OpId, Query, SendRefusal, SendToken, SyncLevel,
-    Time, TimerKey, Uuid,
+    AckEvent, AppEvent, Cx, Dir, Flow, Mark, Message, OpId, Query, SendRefusal, SendToken,
+    SyncLevel, Time, TimerKey, Uuid,
 };
 use alloc::vec::Vec;
 use core::mem;
@@ -24,7 +24,7 @@ use core::mem;
 /// [`PendingSync`].
 #[derive(Debug)]
 pub(super) struct QueuedCopy {
-    id: u64,
+    pub(super) id: u64,
     short_id: Option<ShortId>,
     pub(super) dest: Option<Uuid>,
     /// The token of an operation that waits only for admission (`RSVP_NB`).
@@ -193,7 +193,9 @@ impl Rsvp {
         if let Phase::Queued { copies } = &mut sync.phase {
             *copies -= 1;
             if *copies == 0 {
+                cx.mark_if(Mark::BackgroundSendRefused, || sync.token.is_none());
                 if let Some(token) = self.remove(copy.id, cx).and_then(|sync| sync.token) {
+                    cx.mark_if(Mark::QueuedSyncSendClosed, || why == SendRefusal::Closed);
                     cx.resolve(token, Err(why));
                 }
                 return;

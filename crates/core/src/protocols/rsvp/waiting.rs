@@ -9,8 +9,8 @@ use crate::stack::app::SyncEnd;
 use crate::types::capabilities;
 use crate::wire::envelope::AckResult;
 use crate::{
-    AckEvent, Cx, Dir, FlowEvent, OpId, SendRefusal, SendToken, SyncLevel, Time, TimerKey, Trace,
-    Uuid, ViewChange, Withdrawal,
+    AckEvent, Cx, Dir, FlowEvent, Mark, OpId, SendRefusal, SendToken, SyncLevel, Time, TimerKey,
+    Trace, Uuid, ViewChange, Withdrawal,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -215,6 +215,9 @@ impl Rsvp {
             Phase::Detached => !sync.may_be_missed(),
         };
         if is_complete {
+            cx.mark_if(Mark::SendCompletesWithQueuedCopy, || {
+                self.queued.values().any(|copy| copy.id == id)
+            });
             self.finish(id, SyncEnd::Complete, cx);
         }
     }
@@ -296,6 +299,8 @@ impl Rsvp {
             if sync.multicast.is_none_or(|multicast| multicast.addressed_view != Some(view.id)) {
                 sync.addressees.settle(Status::Left, |m| !view.keeps(m));
                 self.finish_if_complete(id, cx);
+            } else {
+                cx.mark_if(Mark::SendAwaitsReunitedMembers, || !view.reunited.is_empty());
             }
         }
     }

@@ -14,9 +14,9 @@ use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Extension, Header, ProtId};
 use crate::{
-    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent,
-    Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace, Uuid, VecMap,
-    View, ViewChange,
+    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, Mark,
+    MembershipEvent, Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace,
+    Uuid, VecMap, View, ViewChange,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -210,6 +210,7 @@ impl DeliveryState {
             if self.past_sequencers.contains(src) {
                 for m in messages.iter_mut().filter(|m| m.receipt.pool != Pool::Exempt) {
                     if origin(*src, m).is_some_and(|(of, n)| !cx.is_member(of) || done((of, n))) {
+                        cx.mark(Mark::FormerSequencerCreditReturned);
                         return_credit(*src, core::mem::take(&mut m.receipt), cx);
                     }
                 }
@@ -279,6 +280,7 @@ impl Sequencer {
         if let Some(end) = ordered.iter().rposition(is_end) {
             let held = self.delivering.buffered_before_view.remove(&src).unwrap_or_default();
             for m in held.into_iter().chain(ordered.drain(..end)) {
+                cx.mark(Mark::EndOfTermDiscardsMessages);
                 self.delivering.skip(src, &m, cx);
             }
         }
@@ -347,6 +349,7 @@ impl Sequencer {
         let of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
         if !of.is_empty() {
+            cx.mark(Mark::HeldOrderedTailReported);
             cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of });
         }
@@ -371,6 +374,7 @@ impl Sequencer {
             if let Some(last) = cx.ask_below(|reply| Query::MergeBoundary(src, reply)) {
                 let before = |m: &mut Message| multicast_seqno(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
+                    cx.mark(Mark::OrderedForOtherSubgroup);
                     self.delivering.skip(src, &m, cx);
                 }
             }
@@ -499,6 +503,7 @@ impl Sequencer {
             self.delivering.seen.record_discarded(sender, ordered.sender_seqno);
         }
         if self.delivering.reported.insert(sender) {
+            cx.mark(Mark::AuthorOfSkippedViewReported);
             cx.trace(|| Trace::OrderedTailDiscarded { of: sender });
             cx.notify_app(AppEvent::FlushIncomplete { of: [sender].into() });
         }

@@ -115,6 +115,11 @@ pub(super) struct OwnMessageOutcome {
 }
 
 impl OwnMessages {
+    /// Returns whether messages wait for a new sequencer, which has been sent none yet.
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.pending_restart_view.is_some() && self.waiting() > 0
+    }
+
     pub(super) fn len(&self) -> usize {
         self.messages.len()
     }

@@ -35,7 +35,7 @@ use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
-    MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied, RunFlow,
+    Mark, MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied, RunFlow,
     SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, View, ViewChange, wire,
 };
 use alloc::sync::Arc;
@@ -362,15 +362,20 @@ impl CreditBudget {
         Self { limit, margin, ..Self::of(None) }
     }
 
+    /// Returns the credit that a message of `bytes` may need.
+    fn cost(&self, bytes: usize) -> u64 {
+        (bytes as u64).max(MIN_MESSAGE_COST) + self.margin
+    }
+
     /// Charges a message of `bytes`, and returns whether flow control will admit it immediately.
     /// Messages go down only after this layer returns, so their cost is tracked here.
     fn admits(&mut self, bytes: usize, cx: &Cx<'_>) -> bool {
+        let cost = self.cost(bytes);
         let left = self.left.get_or_insert_with(|| match capacity_below(self.dest, bytes, cx) {
             Some(capacity) if capacity.immediate => capacity.credit.min(self.limit),
             Some(_) => 0,
             None => u64::MAX,
         });
-        let cost = (bytes as u64).max(MIN_MESSAGE_COST) + self.margin;
         let Some(rest) = left.checked_sub(cost) else { return false };
         *left = rest;
         true
@@ -412,6 +417,11 @@ impl Protocol for Sequencer {
         if bypasses_order(msg) || self.view.is_none() {
             return Flow::Pass;
         }
+        cx.mark_if(Mark::SendQueuesBehindRestart, || {
+            self.own_messages.awaits_restart()
+                && self.in_flow_control.is_none()
+                && self.may_send(cx.group())
+        });
         self.send(msg, cx);
         Flow::Stop
     }

@@ -11,7 +11,8 @@ use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Body, Encode, Extension, Flags, Header, ProtId, Wrapped};
 use crate::{
-    Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, VecMap, View, ViewChange, wire,
+    Batch, Consumed, Cx, DropReason, Mark, Message, Pool, Receipt, Uuid, VecMap, View, ViewChange,
+    wire,
 };
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -276,9 +277,14 @@ impl Sequencer {
         self.counters.received_forwards += 1;
         let is_due = self.view.as_deref().is_some_and(|view| f.is_due_in(view));
         if !f.is_current(&self.ordering.restarts) {
+            cx.mark(Mark::OutdatedForwardDropped);
             self.counters.outdated += 1;
             f.return_credit(cx);
         } else if is_due && self.orders_forwards() {
+            cx.mark_if(Mark::ForwardPrecedesMergedView, || {
+                self.view.as_deref().is_some_and(|view| !view.from_same_view(f.from, cx.local()))
+                    && cx.ask_below(|reply| crate::Query::MulticastsBlocked(reply)) == Some(true)
+            });
             self.ordering.queue.push_back(QueueEntry::Forwarded(f));
         } else if self.ordering.held.len() < MAX_HELD {
             self.ordering.held.push_back(f);
@@ -318,6 +324,11 @@ impl Sequencer {
     /// Multicasts the queued messages in order.
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
         let mut budget = CreditBudget::for_ordering(self.cost_margin, cx);
+        cx.mark_if(Mark::RepetitionLimitsOrdering, || {
+            budget.limit == 0
+                && self.ordering.waiting() > 1
+                && super::capacity_below(None, 0, cx).is_some_and(|capacity| capacity.immediate)
+        });
         let mut credit_to_return: Vec<Consumed> = Vec::new();
         loop {
             if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut credit_to_return, cx)
@@ -334,6 +345,9 @@ impl Sequencer {
                     // Unless the body is bytes, fragments carry the encoding of the whole message.
                     let encoding = if m.body.as_bytes().is_some() { 0 } else { m.encoded_len() };
                     if !budget.admits(m.length().max(encoding), cx) {
+                        cx.mark_if(Mark::EncodingExceedsOrderingBudget, || {
+                            budget.left >= Some(budget.cost(m.length()))
+                        });
                         self.send_blocked(m, Origin::OwnMessages, cx);
                         break;
                     }

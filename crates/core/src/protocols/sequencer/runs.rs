@@ -13,7 +13,7 @@ use crate::types::capabilities;
 use crate::types::message_run::{Account, Order, message_of};
 use crate::wire::header::SequencerKind;
 use crate::wire::{Body, Encode, ProtId, Wrapped};
-use crate::{Cx, Dir, Event, Message, MessageRun, Query, RunFlow, Uuid, wire};
+use crate::{Cx, Dir, Event, Mark, Message, MessageRun, Query, RunFlow, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
@@ -100,6 +100,7 @@ impl Sequencer {
                 self.uniform.deliver_run(finished, cx);
             }
             if loopback_disabled {
+                cx.mark(Mark::OrderedRunSkipsLoopback);
                 cx.raise(Dir::Up, Event::skipped(run.src, first.wrapping_add(i)));
             }
             if !deliverable {

@@ -14,7 +14,9 @@
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::{Body, Extension, Flags, ProtId};
-use crate::{AppEvent, Batch, Consumed, Cx, MessageRun, Query, TimerKey, Uuid, VecMap, View, wire};
+use crate::{
+    AppEvent, Batch, Consumed, Cx, Mark, MessageRun, Query, TimerKey, Uuid, VecMap, View, wire,
+};
 use alloc::collections::VecDeque;
 
 /// Timer that processes the messages and reports received in this turn.
@@ -191,6 +193,10 @@ impl UniformDelivery {
             && !core::mem::replace(&mut self.in_view.reported, true)
         {
             self.in_view.unanswered_report = Some(received_locally);
+            cx.mark_if(Mark::PositionReportBypassesFlowControl, || {
+                super::capacity_below(Some(sequencer), 0, cx)
+                    .is_some_and(|capacity| !capacity.immediate)
+            });
             cx.send_down(message(Some(sequencer), (number, received_locally)));
         }
         let safe = self.held.iter().take_while(|h| Some(h.last) <= received_by_all).count();

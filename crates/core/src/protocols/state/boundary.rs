@@ -14,7 +14,7 @@ use crate::types::capabilities;
 use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Extension, SeqnoPair};
-use crate::{Cx, Digest, Message, Query, Uuid, VecMap};
+use crate::{Cx, Digest, Mark, Message, Query, Uuid, VecMap};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -199,6 +199,7 @@ impl DeliveryProgress {
         cx: &Cx<'_>,
     ) -> Option<DelayReason> {
         if self.held_for_view {
+            cx.mark(Mark::SnapshotAwaitsView);
             return Some(DelayReason::HeldForView);
         }
         if !capabilities::is_rgroups(requester) {
@@ -220,7 +221,11 @@ impl DeliveryProgress {
         if let Some((of, _)) = self.incomplete.iter().find(start_missed) {
             return Some(DelayReason::MissedFragments(*of));
         }
+        cx.mark_if(Mark::SnapshotDividesMessage, || {
+            self.incomplete.keys().any(|m| requester_partial.0.contains_key(m))
+        });
         if self.oob_out_of_order {
+            cx.mark(Mark::SnapshotAwaitsOvertakenMessages);
             return Some(DelayReason::OobOutOfOrder);
         }
         // Wait if this member has delivered less than the requester. This is no reason for a

@@ -26,7 +26,7 @@ use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Extension, Flags, Reader, SeqnoPair};
 use crate::{
-    AppEvent, Batch, Cx, Digest, Dir, DropReason, Flow, MembershipEvent, Message, OpId, Time,
+    AppEvent, Batch, Cx, Digest, Dir, DropReason, Flow, Mark, MembershipEvent, Message, OpId, Time,
     Trace, Uuid, View, ViewChange,
 };
 use alloc::string::String;
@@ -213,6 +213,7 @@ impl StateTransfer {
     fn highest_delivered(&self, cx: &Cx<'_>) -> Digest {
         let raise = |(m, pair): (Uuid, SeqnoPair)| {
             let delivered = pair.delivered.max(self.state_filter.contents.highest(m));
+            cx.mark_if(Mark::StateMustCoverOutOfBand, || delivered > pair.delivered);
             (m, SeqnoPair { delivered, received: pair.received.max(delivered) })
         };
         own_digest(cx).iter().map(raise).collect()
@@ -298,6 +299,7 @@ impl StateTransfer {
         cx: &mut Cx<'_>,
     ) {
         if !self.fetch.awaits_response_of(src) || h.attempt.is_some_and(|n| n != self.attempts) {
+            cx.mark_if(Mark::LateStateResponseDropped, || self.fetch.awaits_response_of(src));
             return self.drop_unsolicited(src, cx);
         }
         let Fetch::Fetching(fetching) = &self.fetch else { return };
@@ -350,6 +352,7 @@ impl StateTransfer {
         // and so cannot list them as a gap. Record the gap here, so that a later message of the
         // same author does not make them appear to be contained in the state.
         for (sequencer, n) in fetching.held.ordered_before_arrival(src) {
+            cx.mark(Mark::HeldMessagePrecedesProvider);
             self.state_filter.skip(sequencer, n - 1, n);
         }
         let fetched = FetchedState { provider: src, state, contains };
@@ -493,6 +496,7 @@ impl StateTransfer {
             cx.mark_consumed(pending_credit);
         }
         if discarded.missing > 0 {
+            cx.mark(Mark::GapInStateReported);
             report_missing(batch.src, discarded.missing, cx);
         }
     }

@@ -47,8 +47,8 @@ use crate::wire::header::StreamingKind;
 use crate::wire::{Flags, ProtId};
 use crate::{
     Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, FrequentEvents, Group,
-    MembershipEvent, MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid,
-    wire,
+    Mark, MembershipEvent, MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey,
+    Uuid, wire,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -191,6 +191,7 @@ impl Protocol for StateTransfer {
             self.receive(batch, cx);
         }
         if batch.multicast || self.fetch.holds_view_of(batch.src) {
+            cx.mark_if(Mark::UnicastAwaitsHeldView, || !batch.multicast && !batch.is_empty());
             self.hold(batch, cx);
         }
     }

@@ -25,7 +25,7 @@ use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Extension};
 use crate::{
-    AppEvent, Cx, Digest, Dir, DropReason, Message, Mutant, Query, SendRefusal, SendToken,
+    AppEvent, Cx, Digest, Dir, DropReason, Mark, Message, Mutant, Query, SendRefusal, SendToken,
     StabilityEvent, Time, Trace, Uuid, VecMap, View,
 };
 use alloc::collections::BTreeMap;
@@ -178,6 +178,11 @@ impl StateTransfer {
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
             let digest = self.state_filter.extend_digest(progress.digest_for(requester_delivered));
+            cx.mark_if(Mark::StateListsTailOfFormerMember, || {
+                digest.iter().any(|(m, pair)| {
+                    !cx.is_member(m) && self.state_filter.contents.highest(m) > pair.delivered
+                })
+            });
             let contents = Some(self.state_filter.contents.capped(&digest, cx.group().members()));
             let boundary =
                 SnapshotBoundary { digest, applied: self.state_filter.applied.entries(), contents };
@@ -278,6 +283,11 @@ impl StateTransfer {
             return self.not_sent(a.to, token, why, cx);
         }
         if m.length() <= MAX_EXEMPT {
+            cx.mark_if(Mark::StateBypassesFlowControl, || {
+                let dest = Some(a.to);
+                cx.ask_below(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply })
+                    .is_some_and(|capacity| !capacity.immediate)
+            });
             exempt_from_flow_control(&mut m, a.to);
         }
         m.token = Some(cx.own_token_for(request, a.op));

@@ -147,6 +147,11 @@ impl Bundler {
         self.replace(index, target, next)
     }
 
+    /// Returns whether `target` has an open frame that is not a run.
+    pub(super) fn has_individual_messages(&self, target: Target) -> bool {
+        self.find(target).is_ok_and(|i| !self.open[i].1.content.individual().is_empty())
+    }
+
     /// Returns the index of the open frame of `target`, or else the index that it would have.
     fn find(&self, target: Target) -> Result<usize, usize> {
         self.open.binary_search_by(|(open, _)| target.cmp(open))

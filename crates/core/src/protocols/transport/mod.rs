@@ -34,9 +34,9 @@ use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::size::{HEADROOM, MAX_PAYLOAD_LEN};
 use crate::wire::{Address, FrameWriter, ProtId};
 use crate::{
-    Cx, Dir, DiscoveryEvent, Event, Facility, Flow, Group, Interests, MembershipEvent, Message,
-    MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic,
-    Uuid, VecMap, View,
+    Cx, Dir, DiscoveryEvent, Event, Facility, Flow, Group, Interests, Mark, MembershipEvent,
+    Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey,
+    Traffic, Uuid, VecMap, View,
 };
 use crate::{FailureEvent, FlowEvent, FlushEvent, GroupChange, Priority};
 use alloc::sync::Arc;
@@ -202,11 +202,13 @@ impl Transport {
     #[cold]
     fn send_after_multicasts(&mut self, msg: Message, cx: &mut Cx<'_>) {
         if let Some(open) = self.bundler.close(Target::Group) {
+            cx.mark_if(Mark::FlushFollowsBundledMulticasts, || self.paths.is_none());
             self.transmit(open, cx);
         }
         let at = msg.dest.as_ref().and_then(|dest| cx.address_of(dest.uuid()?));
         match (self.paths.as_mut().filter(|p| p.is_backlogged(Target::Group)), at) {
             (Some(paths), Some(at)) => {
+                cx.mark(Mark::FlushFollowsQueuedMulticasts);
                 paths.queue_behind_multicasts(Packet::single(Route::Peer(at), msg.wire, cx), cx)
             }
             _ => self.route(Message { priority: Priority::Control, ..msg }, cx),
@@ -340,6 +342,10 @@ impl Protocol for Transport {
         if run.is_multicast() {
             cx.loopback_run(run.clone());
         }
+        cx.mark_if(Mark::RunSplitOnCongestedPath, || {
+            self.bundler.has_individual_messages(target)
+                && self.paths.as_ref().is_some_and(|paths| paths.is_backlogged(target))
+        });
         for full in self.bundler.add_run(target, run, &cx.group().cluster) {
             self.transmit(full, cx);
         }

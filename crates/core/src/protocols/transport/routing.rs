@@ -7,7 +7,7 @@ use super::unresolved::UnresolvedQueues;
 use super::{RETAIN, SEED_GRACE, TICK, Transport};
 use crate::stack::net::Route;
 use crate::wire::Address;
-use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, Uuid, wire};
+use crate::{Cx, Dir, DiscoveryEvent, DropReason, Mark, Message, Uuid, wire};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -181,7 +181,7 @@ impl Transport {
             match cx.address_of(*m) {
                 // A restarted process has the same address as its previous incarnation, which may
                 // still be in the view. Send only one copy to that address.
-                Some(at) if peers.contains(&at) => {}
+                Some(at) if peers.contains(&at) => cx.mark(Mark::MulticastToSharedAddress),
                 Some(at) => peers.push(at),
                 None => {
                     let now = cx.now;

@@ -8,6 +8,7 @@ use super::super::transfers::Transfers;
 use super::{Executions, Exemption, Rpc, Violation, first_views, tally, violation};
 use crate::cluster::{StateTransferResult, value};
 use crate::history::{EventKind, History, ResponseKind};
+use crate::marks::SimMark;
 use crate::oracle::Invariant;
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable, Wait};
 use rgroups_core::{Time, Uuid, View};
@@ -122,6 +123,7 @@ impl EndedRpc<'_> {
                 responded == Some(ResponseKind::Error) && message == "asked for"
             }
             Status::Failed(Failure::CoveredByState) => {
+                SimMark::RpcCoveredByState.reach();
                 !was_executed && self.is_in_state(h, m, self.to, executions)
             }
             Status::Failed(Failure::MissingFromState) => {

@@ -11,6 +11,7 @@ use super::transition::{FlushIncompleteEvent, Transition};
 use crate::cluster::rpc_index;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, MapHistoryEvent, MessageId};
+use crate::marks::SimMark;
 use crate::oracle::{Exemption, Invariant, Violation, tally};
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
@@ -79,7 +80,7 @@ fn false_alarm(
     let holds = p.incomplete.is_none()
         || deliveries_differ(run, p, incomplete, peers)
         || peers.iter().any(|q| missed_rpc(run, p, incomplete, q.incarnation, start..q.at))
-        || joiner_is_ahead(run, p, incomplete);
+        || SimMark::JoinerHasDiscardedTail.reach_if(joiner_is_ahead(run, p, incomplete));
     tally::violates(Invariant::TailWarning, holds, exemption(run, p, incomplete)).then(|| {
         let (name, view) = (h.name(p.incarnation), p.to.id.id);
         let text = format!("{name} raised FlushIncomplete before view {view} without cause");
@@ -139,11 +140,13 @@ fn missed_rpc(
         })
     };
     let is_missed = |change| changes(p.incarnation).all(|(_, own)| own != change);
-    changes(peer).any(|(i, change)| i < span.end && is_missed(change))
+    SimMark::TailDiffersInMapChange
+        .reach_if(changes(peer).any(|(i, change)| i < span.end && is_missed(change)))
         || executed(peer).any(|(i, op)| {
             span.contains(&i)
                 && h.calls[rpc_index(op) as usize].to.is_none()
-                && executed(p.incarnation).all(|(_, own)| own != op)
+                && SimMark::TailDiffersInRpc
+                    .reach_if(executed(p.incarnation).all(|(_, own)| own != op))
         })
 }
 

@@ -3,6 +3,7 @@
 use super::transition::{Transition, transitions};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
+use crate::marks::SimMark;
 use crate::oracle::faults::Faults;
 use crate::oracle::transfers::Transfers;
 use rgroups_core::types::capabilities;
@@ -98,6 +99,7 @@ pub(super) fn required_from_index(h: &History, p: &Transition, s: Incarnation) -
     let first_installed = h.views_of(p.incarnation).first().map(|(_, v)| v.id.id)?;
     let removed =
         of_s.iter().rfind(|(i, v)| *i > first && !v.contains(own_id) && v.id.id < first_installed);
+    SimMark::JoinerRemovedBeforeFirstView.reach_if(removed.is_some());
     let joined = removed.map_or(first, |(i, _)| *i);
     let merges = |views: Vec<(usize, Arc<View>)>| {
         let merged = views.into_iter().filter(|(i, v)| v.is_merge() && *i < p.at);

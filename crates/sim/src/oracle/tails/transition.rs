@@ -4,6 +4,7 @@
 
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, HistoryEntry};
+use crate::marks::SimMark;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
@@ -76,6 +77,9 @@ pub(super) fn transitions(h: &History, incarnation: Incarnation) -> Vec<Transiti
         let to = Arc::clone(&w[1].1);
         let since = waited_since(h, incarnation, to.id, w[0].0, w[1].0);
         let mut events = raised.iter().filter(|(i, _, _)| between.contains(i)).peekable();
+        let is_early = events.peek().is_some_and(|(i, _, _)| *i < w[0].0);
+        SimMark::WarningFollowsHeldView.reach_if(is_early && held.contains(&w[0].1.id));
+        SimMark::WarningBetweenViewsOfOneTurn.reach_if(is_early && !held.contains(&w[0].1.id));
         let at = events.peek().map(|(_, at, _)| *at);
         let of = events.flat_map(|(_, _, of)| of.iter().copied()).collect();
         let incomplete = at.map(|at| FlushIncompleteEvent { at, since: since.min(at), of });

@@ -16,12 +16,14 @@ use super::plan::StackParams;
 use super::{Profile, RunSpec, Trigger, node_name};
 use crate::cluster::{Consumption, Outgoing, OutgoingRpc, RpcBehaviour, StatePolicy};
 use crate::connections::Proxy;
+use crate::marks::Mark;
 use crate::network::Link;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, Rng, SyncLevel};
+use std::collections::BTreeSet;
 
 /// A complete run, ready to be executed.
 #[derive(Clone, Debug)]
@@ -44,6 +46,8 @@ pub struct Configuration {
     pub padding: usize,
     /// Whether each process draws metadata. Its size affects the timing of the run.
     pub metadata: bool,
+    /// The coverage marks that a saved scenario must reach.
+    pub reaches: BTreeSet<Mark>,
 }
 
 /// A scheduled event. The first field of most variants is the name of the node.
@@ -255,6 +259,7 @@ impl Configuration {
             largest,
             padding,
             metadata: true,
+            reaches: BTreeSet::new(),
         }
     }
 }

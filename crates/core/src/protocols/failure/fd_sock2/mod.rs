@@ -46,7 +46,7 @@ use crate::wire::{
     Message as WireMessage, ProtId,
 };
 use crate::{
-    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent, Flow, Group,
+    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent, Flow, Group, Mark,
     MembershipEvent, Purpose, Query, Replied, Suspicion, Time, TimerKey, Trace, Uuid, VecMap,
     attributes,
 };
@@ -219,6 +219,7 @@ impl FdSock2 {
         if adopted.iter().any(|m| self.cleared.get(m).is_none_or(|c| c.backoff_until <= cx.now)) {
             self.announce(cx);
         } else if !adopted.is_empty() {
+            cx.mark(Mark::AdoptedSuspicionDelayed);
             // These accusations may have crossed their withdrawal. If they were repeated at once, they
             // could do so again, and circulate forever.
             cx.arm_if_idle(REPEAT, cx.now + self.config.suspect_msg_interval);
@@ -756,7 +757,12 @@ impl Protocol for FdSock2 {
                 }
             }
             REPEAT => self.announce_to(None, cx),
-            EXPIRE => self.suspects.retain(|m, _| self.accused.contains(m)),
+            EXPIRE => {
+                cx.mark_if(Mark::ReportedSuspicionExpired, || {
+                    self.suspects.keys().any(|m| !self.accused.contains(m))
+                });
+                self.suspects.retain(|m, _| self.accused.contains(m));
+            }
             TimerKey(n) => {
                 self.on_probe_outcome(ConnId(n.saturating_sub(SEARCH)), ProbeOutcome::Silent, cx)
             }

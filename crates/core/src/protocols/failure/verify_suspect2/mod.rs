@@ -31,7 +31,7 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
-    Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Mutant,
+    Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, Mark, MembershipEvent, Mutant,
     Query, Suspicion, Time, TimerKey, Trace, Uuid, VecMap, attributes,
 };
 use alloc::collections::BTreeSet;
@@ -211,6 +211,9 @@ impl VerifySuspect2 {
             return;
         }
         let was_reported = self.reported.remove(&m);
+        cx.mark_if(Mark::VerifiedSuspicionWithdrawn, || {
+            was_reported && !self.suspects.contains_key(&m)
+        });
         if self.suspects.remove(&m).is_none() && !was_reported {
             return;
         }
@@ -222,6 +225,9 @@ impl VerifySuspect2 {
     }
 
     fn check(&mut self, cx: &mut Cx<'_>) {
+        cx.mark_if(Mark::SuspectRemovedByPendingView, || {
+            self.suspects.keys().any(|m| cx.group().is_being_removed(*m))
+        });
         // Drop the suspects that GMS has already removed in a view that is not installed yet. A
         // member whose leave is confirmed stops responding at once, and must not be reported as
         // failed.
@@ -453,7 +459,10 @@ impl Protocol for VerifySuspect2 {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            EXPIRE_LINK_CHECKS => self.link_checks.clear(),
+            EXPIRE_LINK_CHECKS => {
+                cx.mark_if(Mark::LinkCheckExpired, || !self.link_checks.is_empty());
+                self.link_checks.clear();
+            }
             REPEAT_LINK_CHECKS => self.repeat_link_checks(cx),
             PROBE_REPORTED => self.probe_reported(cx),
             PROBE_QUARANTINED => self.probe_quarantined(cx),

@@ -14,8 +14,8 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::wire::{self, Extension, SeqnoPair};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, Mutant,
-    PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
+    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, Mark, MembershipEvent,
+    Mutant, PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
 
@@ -69,6 +69,10 @@ impl ReliableMulticast {
                     // member that the view removes.
                     if !self.repair.is_pending(cx.group()) {
                         self.restore_windows(&[m], cx);
+                    } else {
+                        cx.mark_if(Mark::FlushLeavesWindowFrozen, || {
+                            cx.group().is_being_removed(m)
+                        });
                     }
                     let Some(sender) = self.senders.get_mut(&m) else { continue };
                     sender.window.note_highest(pair.received, cx.now);
@@ -78,7 +82,9 @@ impl ReliableMulticast {
             // Do not purge while a merged view is pending. This STABLE result covers only the local
             // subgroup. Members of the other subgroups may start at the merge digest, which can be
             // lower, and would then request the purged messages.
-            Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
+            Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {
+                cx.mark(Mark::PurgeAwaitsMerge);
+            }
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
             Event::Stability(StabilityEvent::Stable(_)) => {}
             Event::Ack(AckEvent::Unacknowledged(_)) => self.restart_announcements(cx),
@@ -138,6 +144,7 @@ impl ReliableMulticast {
     /// they have already been delivered up to `last`.
     pub(super) fn skip_to(&mut self, sender: Uuid, last: i64, cx: &mut Cx<'_>) {
         if self.senders.get(&sender).is_some_and(|s| last.wrapping_sub(s.window.delivered()) > 0) {
+            cx.mark(Mark::PurgedMulticastsSkipped);
             // The merged view, which reports a gap too, may arrive after the next messages.
             cx.notify_app(AppEvent::Dropped { from: sender });
             self.set_window(sender, SeqnoPair { delivered: last, received: last }, cx);

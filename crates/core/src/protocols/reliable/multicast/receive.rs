@@ -9,8 +9,8 @@ use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Mutant, SyncLevel,
-    Trace, Uuid,
+    AckEvent, AppEvent, Batch, Cx, Dir, DropReason, Mark, MembershipEvent, Message, Mutant,
+    SyncLevel, Trace, Uuid,
 };
 
 /// Returns the NAKACK header of protocol `id`, if `m` has one.
@@ -62,8 +62,12 @@ impl ReliableMulticast {
                         *received += 1;
                         true
                     }
-                    Acceptance::Held => false,
+                    Acceptance::Held => {
+                        cx.mark_if(Mark::SmallMessagesFillWindow, || window.fits_only_by_payload());
+                        false
+                    }
                     Acceptance::Refused(reason) => {
+                        cx.mark_if(Mark::ReceiveWindowFull, || reason == DropReason::OverLimit);
                         cx.drop_from_peer(reason, Some(src));
                         false
                     }
@@ -212,6 +216,10 @@ impl ReliableMulticast {
                 false
             }
             Some(NakAckHeader::Ack(n)) if self.acks.is_some() => {
+                cx.mark_if(Mark::AcksReleaseBacklogOnce, || {
+                    acknowledged.is_some_and(|earlier| earlier < *n)
+                        && self.acks.iter().any(|acks| !acks.backlog.is_empty(None))
+                });
                 acknowledged = acknowledged.max(Some(*n));
                 false
             }

@@ -12,7 +12,7 @@ use super::ReliableMulticast;
 use crate::types::capabilities;
 use crate::wire::header::{GmsKind, NakAckHeader};
 use crate::wire::{Header, Hints, ProtId};
-use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
+use crate::{Cx, Dir, DropReason, Duration, Mark, Message, StabilityEvent, Time, Uuid, wire};
 use alloc::collections::BTreeMap;
 
 /// How long a multicast retransmission also satisfies the requests of other members, unless their
@@ -84,6 +84,7 @@ impl ReliableMulticast {
             return cx.drop_from_peer(DropReason::Malformed, Some(requester));
         };
         if self.budget.is_duplicate(requester, of, list, cx.now) {
+            cx.mark(Mark::DuplicateRetransmissionRequest);
             return cx.drop_from_peer(DropReason::Duplicate, Some(requester));
         }
         let own = of == cx.local();

@@ -29,8 +29,8 @@ use crate::wire::header::UnicastHeader;
 use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, FrequentEvents, Group,
-    Interests, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec, Time,
-    TimerKey, Traffic, Uuid, VecMap, View, wire,
+    Interests, Mark, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec,
+    Time, TimerKey, Traffic, Uuid, VecMap, View, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -175,7 +175,11 @@ impl ReliableUnicast {
         self.reaping = false;
         self.reap_sends(cx);
         self.reap_receives(cx.now);
+        let had_early_messages = !self.early_messages.is_empty();
         self.early_messages.expire(cx.now, self.settings.max_retransmit_time);
+        cx.mark_if(Mark::EarlyUnicastsExpired, || {
+            had_early_messages && self.early_messages.is_empty()
+        });
         if !self.sends.is_empty() || !self.receives.is_empty() || !self.early_messages.is_empty() {
             self.reap_later(cx);
         }

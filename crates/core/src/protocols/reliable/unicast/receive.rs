@@ -12,8 +12,8 @@ use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
 use crate::{
-    AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, MessageRun, Query, RunFlow, SyncLevel,
-    Time, Uuid,
+    AckEvent, Batch, Cx, Dir, DropReason, Duration, Mark, Message, MessageRun, Query, RunFlow,
+    SyncLevel, Time, Uuid,
 };
 use alloc::vec::Vec;
 
@@ -167,6 +167,11 @@ impl ReliableUnicast {
         // Once per batch: the messages that one release causes would overtake those of the next.
         if self.backpressure.is_some() {
             self.send_queued(peer, cx);
+            cx.mark_if(Mark::StateCountsTowardsAck, || {
+                batch.messages().iter().any(|m| {
+                    m.has(Flags::NO_FC) && m.length() > 0 && m.headers.get(ProtId::STATE).is_some()
+                })
+            });
         }
         if data {
             self.finish(batch, oob_first, cx);

@@ -17,8 +17,8 @@ use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Extension, Flags, Header, SeqnoList};
 use crate::{
-    AckEvent, Cx, Dir, DropReason, Duration, Group, Message, MessageRun, RunFlow, Time, Trace,
-    Uuid, ViewChange, wire,
+    AckEvent, Cx, Dir, DropReason, Duration, Group, Mark, Message, MessageRun, RunFlow, Time,
+    Trace, Uuid, ViewChange, wire,
 };
 use alloc::vec::Vec;
 
@@ -279,6 +279,7 @@ impl ReliableUnicast {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
         if self.budget.is_duplicate(peer, cx.local(), list, cx.now) {
+            cx.mark(Mark::DuplicateRetransmissionRequest);
             return cx.drop_from_peer(DropReason::Duplicate, Some(peer));
         }
         crate::protocols::reliable::retransmit::report_loss(peer, cx);
@@ -317,6 +318,7 @@ impl ReliableUnicast {
                 return true;
             }
             if capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
+                cx.mark(Mark::OverdueUnicastProbed);
                 conn.probe(*peer, cx);
             } else if let Some(m) = conn.window.get(last) {
                 self.requests.resend(Some(*peer), cx.local(), last, m.into(), cx);

@@ -139,6 +139,11 @@ impl Window {
         Acceptance::Held
     }
 
+    /// Returns whether the buffered payload is within the byte limit, but its cost is not.
+    pub(crate) fn fits_only_by_payload(&self) -> bool {
+        (self.bytes..self.held).contains(&self.limits.max_buffered_bytes)
+    }
+
     /// Returns the distance of `seqno` from the delivered watermark, if the message is new and
     /// within the limits.
     fn admit(&self, seqno: i64, length: usize) -> Result<i64, DropReason> {

@@ -13,7 +13,7 @@ use crate::stack::net::Route;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::Rtt;
 use crate::wire::{self, Body};
-use crate::{AppEvent, Cx, DropReason, Query, Uuid};
+use crate::{AppEvent, Cx, DropReason, Mark, Query, Uuid};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -130,7 +130,11 @@ impl Paths {
         self.multicast_queue.limits = None;
         match probe {
             Probe::Feedback(kind, seq) => {
+                let previous_rtt = path.rtt.smoothed();
                 let reduced = path.on_response(kind, seq, Report::decode(body), cx.now);
+                cx.mark_if(Mark::RoundTripEstimateRestarted, || {
+                    path.rtt.smoothed() < previous_rtt.map(|rtt| rtt / 2)
+                });
                 self.congestion_events += u64::from(reduced);
             }
             Probe::MULTICAST_ECHO if path.multicast_route == MulticastRoute::Unicast => {
@@ -298,18 +302,25 @@ impl Paths {
     ) -> bool {
         let mut unserved = Vec::new();
         for member in self.recipients(dest) {
+            cx.mark_if(Mark::SizeCheckCreatesNonMemberPath, || {
+                !cx.is_member(member) && !self.paths.contains_key(&member)
+            });
             self.search_mtu(member, after_loss, cx);
             let mtu = self.path(member, cx).mtu.as_ref().filter(|m| packet.frame.size > m.size());
             // Segments turn a multicast into a copy per member, so they need a known failure. A unicast
             // gets them unless the path is known to carry full-sized IP fragments.
             let may_be_dropped =
                 mtu.is_some_and(|m| m.is_black_hole() || dest.is_some() && !m.fills_link());
+            cx.mark_if(Mark::SegmentsOnUnconfirmedPath, || {
+                may_be_dropped && mtu.is_some_and(|m| !m.is_black_hole())
+            });
             if !(may_be_dropped && self.send_segments(member, packet.encode(cx), cx)) {
                 unserved.push(member);
             }
         }
         // The whole packet may also reach a member that got the segments.
         if dest.is_none() && unserved.len() < self.receivers.len() && packet.has_unreliable_data() {
+            cx.mark_if(Mark::UnreliableMulticastInSegments, || !unserved.is_empty());
             packet.route = Route::Peers(addresses_of(&unserved, cx));
         }
         unserved.is_empty()

@@ -10,7 +10,7 @@
 use super::super::ReliableMulticast;
 use crate::wire::envelope::ranges::is_after;
 use crate::wire::{Extension, Message, SeqnoPair};
-use crate::{Cx, DropReason, Group, Uuid, VecMap, ViewChange, ViewId};
+use crate::{Cx, DropReason, Group, Mark, Uuid, VecMap, ViewChange, ViewId};
 use alloc::collections::BTreeSet;
 
 /// The boundaries of the last synchronous merged view that this member accepted.
@@ -72,6 +72,7 @@ impl ReliableMulticast {
         let waits = self.repair.awaits_boundaries();
         let Some(boundaries) = self.repair.boundaries.as_mut().filter(|_| waits) else { return };
         if timed_out {
+            cx.mark(Mark::MergeBoundaryTimedOut);
             boundaries.timed_out = true;
             return self.try_complete_synchronous_change(cx);
         }

@@ -45,8 +45,8 @@ use crate::wire::envelope::ranges::is_after;
 use crate::wire::envelope::repair::Report;
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
-    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Time, TimerKey, Trace, Uuid, VecMap,
-    View, ViewChange, ViewId,
+    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Mark, Time, TimerKey, Trace, Uuid,
+    VecMap, View, ViewChange, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -309,6 +309,9 @@ impl ReliableMulticast {
         let mut early_joiners = view.without(&current);
         early_joiners
             .retain(|m| view.skips_views && view.keeps(*m) && self.non_members.has_multicast(*m));
+        cx.mark_if(Mark::JoinerOfSkippedViewAwaited, || {
+            synchrony.is_some() && !early_joiners.is_empty()
+        });
         let active = self.repair.active.insert(ActiveRepair {
             early_joiners,
             view: view.clone(),
@@ -398,6 +401,7 @@ impl ReliableMulticast {
             // The merge makes this sender a member again, so it gets a normal window. The frozen
             // window is retained too, to answer survivors that report late.
             if let Some(frozen) = self.repair.frozen.get(m) {
+                cx.mark_if(Mark::WindowWithGapsRestored, || !frozen.sender.window.gaps.is_empty());
                 self.insert_sender(*m, frozen.sender.clone(), cx);
             }
         }
