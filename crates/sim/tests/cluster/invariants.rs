@@ -16,15 +16,27 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.expect("the directory is readable").path()).collect()
 }
 
+/// Returns the files at or below `path`.
+fn files(path: &Path) -> Vec<PathBuf> {
+    if path.is_dir() {
+        entries(path).iter().flat_map(|entry| files(entry)).collect()
+    } else {
+        vec![path.to_owned()]
+    }
+}
+
 /// Returns the checking code and the test code of an oracle, which is a file or a directory.
 fn sources(oracle: &Path) -> (String, String) {
-    let files = if oracle.is_dir() { entries(oracle) } else { vec![oracle.to_owned()] };
     let mut checks = String::new();
     let mut tests = String::new();
-    for file in files {
+    for file in files(oracle) {
         let text = std::fs::read_to_string(&file).expect("the file is readable");
         match text.split_once("#[cfg(test)]\nmod tests {") {
-            _ if file.ends_with("tests.rs") => tests += &text,
+            _ if file.ends_with("tests.rs")
+                || file.parent().is_some_and(|dir| dir.ends_with("tests")) =>
+            {
+                tests += &text
+            }
             Some((before, after)) => {
                 checks += before;
                 tests += after;
