@@ -1,10 +1,12 @@
-//! Development tools for rgroups: the [simulator](simulate), the [benchmarks](mod@bench) and the
-//! [black-box fault test](blackbox). Run them with `cargo dev`.
+//! Development tools for rgroups: the [simulator](simulate), the [benchmarks](mod@bench), the
+//! [black-box fault test](blackbox) and the [interference matrix](interference). Run them with `cargo dev`.
 
 mod args;
 mod bench;
 #[cfg(unix)]
 mod blackbox;
+#[cfg(target_os = "linux")]
+mod interference;
 mod simulate;
 
 use args::{BenchMemberArgs, Command};
@@ -28,6 +30,12 @@ fn main() -> ExitCode {
         }
         #[cfg(unix)]
         Command::Blackbox(action) => blackbox::main(action),
+        #[cfg(target_os = "linux")]
+        Command::Interference(args) => interference::main(&args),
+        #[cfg(target_os = "linux")]
+        Command::InterferenceMember { global, args } => {
+            execute(&global, "error", || block_on(interference::run_member(&args)))
+        }
     }
 }
 

@@ -18,7 +18,8 @@ pub(crate) use sim::{ReachArgs, ScenarioOptions, SimAction, SimArgs};
 use clap::Parser;
 use rgroups_cli::args::{Global, duration};
 
-/// Development tools for rgroups: the simulator, the benchmarks and the black-box fault test.
+/// Development tools for rgroups: the simulator, the benchmarks, the black-box fault test and the
+/// interference matrix.
 #[derive(Parser)]
 #[command(name = "rgroups-dev", version, max_term_width = 100)]
 pub(crate) enum Command {
@@ -51,6 +52,25 @@ pub(crate) enum Command {
     #[command(subcommand)]
     #[cfg(unix)]
     Blackbox(crate::blackbox::Action),
+    /// Measure how load and impaired members affect unrelated work, with default settings.
+    ///
+    /// Runs four processes with a cluster key on emulated links of 100 Mbit/s, for about 20 s per row.
+    /// Needs root and iproute2.
+    ///
+    /// Exit codes: 0 only known defects, 1 another cell failed, 2 the matrix could not run.
+    ///
+    /// Example: cargo dev interference --transport tcp bulk-topic frozen-member
+    #[cfg(target_os = "linux")]
+    Interference(crate::interference::Args),
+    /// Run a member process of `interference` (internal).
+    #[command(hide = true)]
+    #[cfg(target_os = "linux")]
+    InterferenceMember {
+        #[command(flatten)]
+        global: Global,
+        #[command(flatten)]
+        args: crate::interference::MemberArgs,
+    },
     /// Run a worker process of `bench` (internal).
     #[command(hide = true)]
     BenchMember {
@@ -84,6 +104,8 @@ impl Command {
             Command::Sim { .. } => {}
             #[cfg(unix)]
             Command::Blackbox(_) => {}
+            #[cfg(target_os = "linux")]
+            Command::Interference(_) | Command::InterferenceMember { .. } => {}
         }
         command
     }

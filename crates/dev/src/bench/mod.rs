@@ -34,7 +34,7 @@ mod load;
 mod machine;
 mod mcast;
 mod member;
-mod network;
+pub(crate) mod network;
 mod process;
 mod publisher;
 mod receiver;

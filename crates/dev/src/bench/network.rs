@@ -21,7 +21,7 @@ const QUEUE_BYTES: u32 = 256 * 1024;
 const BURST_BYTES: u32 = 64 * 1024;
 
 /// Returns the address of a host.
-fn address(host: usize) -> Ipv4Addr {
+pub(crate) fn address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, 0, host as u8 + 1)
 }
 
@@ -34,7 +34,7 @@ pub(super) fn json(link: Option<Link>) -> Value {
 
 /// Hosts on a bridge. Dropping the value removes the network.
 #[derive(Debug)]
-pub(super) struct Network {
+pub(crate) struct Network {
     hosts: Vec<Namespace>,
     switch: Namespace,
 }
@@ -43,7 +43,7 @@ impl Network {
     /// Creates `hosts` hosts, each behind its own `link`.
     ///
     /// Fails on systems other than Linux, and if a program or a privilege is missing.
-    pub(super) fn create(link: Link, hosts: usize) -> Result<Network, Failure> {
+    pub(crate) fn create(link: Link, hosts: usize) -> Result<Network, Failure> {
         if !cfg!(target_os = "linux") {
             return Err(Failure::usage("cannot emulate a link: --link requires Linux"));
         }
@@ -77,10 +77,7 @@ impl Network {
         host.run(&format!("ip link set eth0 mtu {MTU} gso_max_segs 1 up"))?;
         host.run("ip route add 224.0.0.0/4 dev eth0")?;
         if let Some(rate) = link.bits_per_s {
-            self.switch.run(&format!(
-                "tc qdisc add dev {port} root tbf rate {rate}bit burst {BURST_BYTES} \
-                 limit {QUEUE_BYTES}"
-            ))?;
+            self.switch.limit_rate(&port, rate)?;
         }
         let loss = link.loss_per_million();
         if loss > 0 {
@@ -97,8 +94,15 @@ impl Network {
         Ok(())
     }
 
+    /// Limits both directions of a host's link to `bits_per_s`.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn set_duplex_rate(&self, host: usize, bits_per_s: u64) -> Result<(), Failure> {
+        self.switch.limit_rate(&format!("port{host}"), bits_per_s)?;
+        self.hosts[host].limit_rate("eth0", bits_per_s)
+    }
+
     /// Returns the hosts, with commands that run `program` on them under the command's process id.
-    pub(super) fn hosts(&self, program: &Path) -> Vec<Host> {
+    pub(crate) fn hosts(&self, program: &Path) -> Vec<Host> {
         let host = |(index, namespace): (usize, &Namespace)| {
             let arguments = namespace.nsenter_arguments().map(OsString::from);
             let command = [&["nsenter".into()], &arguments[..], &[program.into()]].concat();
@@ -121,7 +125,7 @@ fn require(program: &str, package: &str) -> Result<(), Failure> {
 }
 
 fn failure(reason: &str) -> Failure {
-    Failure::run(format!("cannot set up the network for --link: {reason}"))
+    Failure::run(format!("cannot set up the emulated network: {reason}"))
 }
 
 /// An unnamed network namespace.
@@ -145,12 +149,20 @@ impl Namespace {
         let stderr = holder.wait_with_output().map(|output| output.stderr).unwrap_or_default();
         let reason = String::from_utf8_lossy(&stderr);
         Err(failure(&format!("cannot create a network namespace: {}", reason.trim()))
-            .hint("run as root; --link requires CAP_SYS_ADMIN and CAP_NET_ADMIN"))
+            .hint("run as root; namespaces require CAP_SYS_ADMIN and CAP_NET_ADMIN"))
     }
 
     /// Returns the arguments with which `nsenter` runs a program in this namespace.
     fn nsenter_arguments(&self) -> [String; 4] {
         ["--net", "--target", &self.holder.id().to_string(), "--"].map(str::to_owned)
+    }
+
+    /// Limits the rate at which `device` sends.
+    fn limit_rate(&self, device: &str, bits_per_s: u64) -> Result<(), Failure> {
+        self.run(&format!(
+            "tc qdisc replace dev {device} root tbf rate {bits_per_s}bit burst {BURST_BYTES} \
+             limit {QUEUE_BYTES}"
+        ))
     }
 
     /// Runs a command, given as words separated by spaces, in this namespace.
