@@ -1,6 +1,6 @@
 //! Checks of the layers' internal state, which the simulator runs between turns.
 //!
-//! Drivers never run them. See `docs/internals/testing.md`.
+//! The driver runs them only after `TestNet::enable_checks`. See `docs/internals/testing.md`.
 
 use super::Stack;
 use super::timers::Timers;
@@ -36,7 +36,8 @@ pub enum Scope {
     /// Those that hold after every turn.
     Turn,
     /// Also those that hold *at rest*: when all members share one view, and no fault, operation
-    /// or application message has occurred for a minute.
+    /// or application message has occurred for at least a minute, and for long enough that STABLE has
+    /// finished. That takes up to four times its `desired_avg_gossip`, or 200 s with the presets.
     AtRest,
 }
 

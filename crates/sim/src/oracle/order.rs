@@ -2,6 +2,7 @@
 //!
 //! Two members deliver their common messages in the same order for as long as they install the same
 //! sequence of views. Loss and duplication are covered by the `delivery` and `sequencer` oracles.
+//! A sequencer that leaves cleanly must also agree with what the others deliver in later views.
 //!
 //! Members with `NAKACK2.discard_delivered_msgs` keep no copies of a departed member's multicasts,
 //! so they cannot repair a difference in its tail. Nor can members that a second fault separates
@@ -58,8 +59,36 @@ pub fn check(h: &History) -> Vec<Violation> {
                 tally::violates(Invariant::TotalOrder, same, Some(Exemption::SeparatedMembers));
             }
         }
+        found.extend(difference_after_leave(h, *a, of_a, &incarnations));
     }
     found
+}
+
+/// If `leaver` left cleanly as the sequencer, compares its last view with what the other members
+/// delivered from that view on. Its successor may have ordered the same messages again.
+fn difference_after_leave(
+    h: &History,
+    leaver: Incarnation,
+    of_leaver: &[ViewPeriod],
+    incarnations: &[(Incarnation, Vec<ViewPeriod>)],
+) -> Option<Violation> {
+    let last = of_leaver.last()?;
+    if last.sequencer != h.id(leaver) || !has_left_cleanly(h, leaver) {
+        return None;
+    }
+    incarnations.iter().filter(|(other, _)| *other != leaver).find_map(|(other, periods)| {
+        let start = periods.iter().position(|period| period.view == last.view)?;
+        tally::checked(Invariant::TotalOrder, 1);
+        difference(h, leaver, &last.delivered, *other, &all(&periods[start..]))
+    })
+}
+
+/// Returns whether `member` is an rgroups member whose close succeeded.
+fn has_left_cleanly(h: &History, member: Incarnation) -> bool {
+    let events = || h.entries_of(member).map(|(_, entry)| &entry.event);
+    capabilities::is_rgroups(h.id(member))
+        && events().any(|event| matches!(event, EventKind::Left { confirmed: true }))
+        && !events().any(|event| matches!(event, EventKind::Undelivered(_)))
 }
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
@@ -256,6 +285,22 @@ mod tests {
             }
             deliver(&mut h, B, tail);
             assert_eq!(check(&h).is_empty(), warned.len() == 2, "{warned:?}");
+        }
+    }
+
+    #[test]
+    fn sequencer_that_left_cleanly_is_compared_with_later_views() {
+        for is_reported in [false, true] {
+            let mut h = three_members_in_one_view();
+            let (m1, m2) = (send(&mut h, B, None), send(&mut h, C, None));
+            [m2, m1].into_iter().for_each(|m| deliver(&mut h, A, m));
+            if is_reported {
+                push(&mut h, A, EventKind::Undelivered(vec![id(B)]));
+            }
+            push(&mut h, A, EventKind::Left { confirmed: true });
+            install(&mut h, B, 4, B, &[B, C]);
+            [m1, m2].into_iter().for_each(|m| deliver(&mut h, B, m));
+            assert_eq!(check(&h).is_empty(), is_reported);
         }
     }
 

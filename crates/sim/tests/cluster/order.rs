@@ -243,3 +243,43 @@ fn leaving_sequencer_of_a_mixed_group_loses_no_message() {
         assert_eq!(deliveries(&c, "C"), deliveries(&c, "J"), "seed {seed}");
     }
 }
+
+/// The next sequencer orders again what the survivors lack, possibly in another order, so a leaving
+/// sequencer must not deliver it.
+#[test]
+fn leaving_sequencer_delivers_a_prefix_of_the_survivors_order() {
+    for seed in 0..60 {
+        let plan = plan(false).with("FRAG2", "frag_size", "1000").with("MFC", "max_credits", "5K");
+        let mut c = Cluster::new(Settings::new(seed, plan));
+        c.form(&["A", "B", "C", "D"]);
+        let leaver = c.incarnation("A").expect("member should be running");
+        if seed % 2 == 1 {
+            c.set_links(Link { loss: 0.05, ..Link::lan() });
+        }
+        for n in 0..100 {
+            multicast(&mut c, "C");
+            multicast(&mut c, "B");
+            // Forwards queue up while the view without D is pending.
+            if seed % 3 == 0 && n == 20 {
+                c.leave("D");
+            }
+            if n == 20 + seed / 3 {
+                if seed % 5 == 0 {
+                    multicast(&mut c, "A");
+                }
+                c.leave("A");
+            }
+            c.run_for(Duration::from_micros(100));
+        }
+        c.run_for(20 * SECOND);
+        let mut at_leaver = Vec::new();
+        for (_, entry) in c.history().entries_of(leaver) {
+            if let EventKind::Delivered { message, .. } = entry.event {
+                at_leaver.push(Some(message));
+            }
+        }
+        let order = deliveries(&c, "B");
+        assert!(order.len() >= 200 && !at_leaver.is_empty(), "seed {seed}");
+        assert_eq!(at_leaver, order[..at_leaver.len()], "seed {seed}");
+    }
+}

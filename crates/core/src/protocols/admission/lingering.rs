@@ -9,7 +9,6 @@
 
 use super::queues::{QueueKey, QueuedMessage};
 use super::{Admission, State};
-use crate::protocols::gms::is_synchronous;
 use crate::stack::query::Outstanding;
 use crate::{
     AckEvent, AppEvent, Cx, Dir, Flow, FlowEvent, MembershipEvent, Query, SendRefusal, Time,
@@ -49,12 +48,7 @@ impl Admission {
         let closed =
             |_: QueueKey, w: &QueuedMessage| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
         self.refuse_waiting(closed, cx);
-        // A sequencer has sent the multicasts of other members. Without view synchrony, the next
-        // view does not wait for them.
-        let is_sequencer = cx.ask_below(|reply| Query::Sequencer(reply)) == Some(Some(cx.local()));
-        if is_sequencer && !cx.group().view.as_deref().is_some_and(is_synchronous) {
-            self.unconfirmed_destinations.insert(None);
-        }
+        self.include_ordered_stream(cx);
         if self.unconfirmed_destinations.is_empty() {
             return Flow::Pass;
         }
@@ -72,6 +66,14 @@ impl Admission {
         }
         cx.arm(LINGER, cx.now);
         Flow::Stop
+    }
+
+    /// Makes a sequencer wait for the multicasts that it has sent for other members. It has delivered
+    /// them, and its successor could order those that no survivor has in a different way.
+    fn include_ordered_stream(&mut self, cx: &Cx<'_>) {
+        if cx.ask_below(|reply| Query::Sequencer(reply)) == Some(Some(cx.local())) {
+            self.unconfirmed_destinations.insert(None);
+        }
     }
 
     /// Leaves if all messages are confirmed or a timeout has expired; otherwise schedules the next
@@ -96,6 +98,8 @@ impl Admission {
         }
         if all_sent {
             wait.confirming = true;
+            // This member may have become the sequencer since the close.
+            self.include_ordered_stream(cx);
             self.unconfirmed_destinations
                 .iter()
                 .for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));

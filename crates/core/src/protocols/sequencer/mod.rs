@@ -107,9 +107,20 @@ pub struct Sequencer {
     cost_margin: u64,
     /// Whether the layers above may be waiting for capacity.
     was_full: bool,
-    /// Whether the application has closed the channel.
-    is_leaving: bool,
+    phase: Phase,
     counters: Counters,
+}
+
+/// The progress of this member's leave.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    /// The channel is open.
+    #[default]
+    Open,
+    /// The application has closed the channel, and its last messages are being ordered.
+    Draining,
+    /// This member orders no more forwards.
+    Ended,
 }
 
 /// The single message that is queued in flow control.
@@ -168,11 +179,20 @@ impl Sequencer {
         self.view.as_ref().map(|v| v.coordinator())
     }
 
-    /// Returns whether this member accepts forwards for ordering. Without view synchrony, a leaving
-    /// sequencer ends its stream, so that the other members can confirm all of it before the leave.
+    /// Returns whether this member accepts forwards for ordering.
     fn orders_forwards(&self) -> bool {
-        let has_synchrony = || self.view.as_deref().is_some_and(is_synchronous);
-        self.ordering.is_sequencer() && (!self.is_leaving || has_synchrony())
+        self.ordering.is_sequencer() && self.phase != Phase::Ended
+    }
+
+    /// Ends the stream of a leaving member once its own messages are ordered, so that the other
+    /// members can confirm all of it before the leave.
+    fn end_stream_if_drained(&mut self) {
+        if self.phase == Phase::Draining && self.own_messages.len() == 0 {
+            self.phase = Phase::Ended;
+        }
+        if self.phase == Phase::Ended {
+            self.ordering.hold_forwards();
+        }
     }
 
     /// Returns whether this layer may order and forward messages: it has processed the installed
@@ -187,6 +207,7 @@ impl Sequencer {
 
     /// Sends queued messages until one blocks in flow control.
     fn send_queued(&mut self, cx: &mut Cx<'_>) {
+        self.end_stream_if_drained();
         if self.in_flow_control.is_none() && self.may_send(cx.group()) {
             let is_sequencer = self.ordering.is_sequencer() || cx.mutant(Mutant::EverybodyOrders);
             match is_sequencer {
@@ -410,7 +431,7 @@ impl Protocol for Sequencer {
         self.forget_blocked(cx);
         self.uniform = UniformDelivery::new(self.config.uniform);
         self.view = None;
-        self.is_leaving = false;
+        self.phase = Phase::Open;
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -451,9 +472,10 @@ impl Protocol for Sequencer {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            (_, Event::Membership(MembershipEvent::Closing | MembershipEvent::Disconnect)) => {
-                self.is_leaving = true;
+            (_, Event::Membership(MembershipEvent::Closing)) if self.phase == Phase::Open => {
+                self.phase = Phase::Draining;
             }
+            (_, Event::Membership(MembershipEvent::Disconnect)) => self.phase = Phase::Ended,
             // A joiner skips a fragmented message that began before its first view. The other
             // members hold that message until the joiner has reported a position beyond it.
             (Dir::Up, Event::State(StateEvent::Skipped { of, .. }))

@@ -157,9 +157,16 @@ impl OrderingQueue {
     /// Stops ordering, and holds the queued forwards.
     pub(super) fn resign(&mut self) {
         self.is_sequencer = false;
+        self.hold_forwards();
+        self.queue.clear();
+    }
+
+    /// Holds the queued forwards. This member's own messages stay queued.
+    pub(super) fn hold_forwards(&mut self) {
         for slot in core::mem::take(&mut self.queue) {
-            if let QueueEntry::Forwarded(f) = slot {
-                self.held.push_back(f);
+            match slot {
+                QueueEntry::Forwarded(f) => self.held.push_back(f),
+                QueueEntry::OwnMessages => self.queue_own(),
             }
         }
     }
