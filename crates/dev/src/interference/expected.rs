@@ -27,7 +27,16 @@ const IN_VIRTUAL_TIME: &[Entry] = &[
 ];
 
 /// Further cells that fail with real processes, in some runs or in all.
-const WITH_PROCESSES: &[Entry] = &[];
+const WITH_PROCESSES: &[Entry] = &[
+    (Tcp, BulkTopic, &[Rpc, Publish]),
+    (Tcp, RawFlood, &[Lock, Publish]),
+    (Tcp, LargeMessage, &[Lock]),
+    (Tcp, FrozenMember, &[StoreWrite]),
+    (Tcp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
+    (Tcp, Watches, &[Lock, StoreWrite]),
+    (Udp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
+    (Udp, Watches, &[Lock, StoreWrite]),
+];
 
 /// Returns the victims that fail in virtual time.
 pub(super) fn in_virtual_time(transport: Transport, disturbance: Disturbance) -> Vec<Victim> {

@@ -196,7 +196,8 @@ impl TestNet {
     /// added later. `None` removes the limit, and is the default. See also [`Host::set_link_rate`].
     ///
     /// All hosts are connected to one switch, which queues 256 KiB for each and drops further datagrams.
-    /// A multicast crosses its sender's link once over UDP, and once per receiver over TCP.
+    /// A multicast crosses its sender's link once over UDP, and once per receiver over TCP. Data that is
+    /// already queued keeps its arrival time when a rate changes.
     ///
     /// # Panics
     /// Panics if the rate is below 8 bits per second.
