@@ -14,10 +14,10 @@ const KNOWN_FAILING: &[(&str, Invariant)] = &[];
 fn saved_scenarios() -> Vec<(String, Configuration)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/regressions");
     let mut scenarios = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(&path).unwrap();
+    for entry in std::fs::read_dir(folder).expect("the folder exists") {
+        let path = entry.expect("a readable entry").path();
+        let name = path.file_stem().expect("a file name").to_string_lossy().into_owned();
+        let text = std::fs::read_to_string(&path).expect("a readable file");
         let scenario = text.parse().unwrap_or_else(|e| panic!("{name}: {e}"));
         scenarios.push((name, scenario));
     }

@@ -275,7 +275,7 @@ impl Sequencer {
                 ordered
             }
         };
-        let installed = self.view.as_deref().map(view_number);
+        let installed = self.view.as_ref().map(|view| view_number(view));
         let is_end = |m: &Message| end_of_term(m).is_some_and(|view| Some(view) <= installed);
         if let Some(end) = ordered.iter().rposition(is_end) {
             let held = self.delivering.buffered_before_view.remove(&src).unwrap_or_default();
@@ -573,7 +573,7 @@ impl Sequencer {
 /// them.
 fn skipped_sequencers(view: &ViewChange) -> Vec<Uuid> {
     let Some(previous) = &view.previous else { return Vec::new() };
-    if !view.skips_views || view.is_merge() || !is_synchronous(view) {
+    if !view.skips_views || !view.reunited.is_empty() || !is_synchronous(view) {
         return Vec::new();
     }
     let removed = previous.members.iter().copied().take_while(|m| !view.contains(*m));

@@ -36,7 +36,7 @@ use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
     Mark, MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied, RunFlow,
-    SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, View, ViewChange, wire,
+    SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewChange, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -89,7 +89,7 @@ const MAX_WAITING: usize = 2000;
 pub struct Sequencer {
     config: SequencerConfig,
     /// The installed view; `None` before the first.
-    view: Option<Arc<View>>,
+    view: Option<ViewChange>,
     own_messages: OwnMessages,
     ordering: OrderingQueue,
     delivering: DeliveryState,
@@ -289,7 +289,7 @@ impl Sequencer {
         self.deliver_skipped_terms(view, cx);
         let local = cx.local();
         let former = self.sequencer();
-        self.view = Some(Arc::clone(view));
+        self.view = Some(view.clone());
         let next = view.coordinator();
         let accounts = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply));
         let max = accounts.iter().flatten().map(|a| a.max).max().unwrap_or(u64::MAX);
@@ -592,7 +592,7 @@ impl Protocol for Sequencer {
     }
 
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        check.view(self.view.as_deref());
+        check.view(self.view.as_deref().map(Arc::as_ref));
         let own = &self.own_messages;
         check.require(own.waiting() <= own.len(), "unsent messages are retained");
         check.require(

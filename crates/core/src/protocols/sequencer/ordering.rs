@@ -282,14 +282,14 @@ impl Sequencer {
 
     fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
         self.counters.received_forwards += 1;
-        let is_due = self.view.as_deref().is_some_and(|view| f.is_due_in(view));
+        let is_due = self.view.as_ref().is_some_and(|view| f.is_due_in(view));
         if !f.is_current(&self.ordering.restarts) {
             cx.mark(Mark::OutdatedForwardDropped);
             self.counters.outdated += 1;
             f.return_credit(cx);
         } else if is_due && self.orders_forwards() {
             cx.mark_if(Mark::ForwardPrecedesMergedView, || {
-                self.view.as_deref().is_some_and(|view| !view.from_same_view(f.from, cx.local()))
+                self.view.as_ref().is_some_and(|view| view.reunites(f.from))
                     && cx.ask_below(|reply| crate::Query::MulticastsBlocked(reply)) == Some(true)
             });
             self.ordering.queue.push_back(QueueEntry::Forwarded(f));

@@ -7,6 +7,7 @@ mod foreign;
 mod order;
 
 use super::*;
+use crate::View;
 use crate::testing::cluster::rgroups_uuid;
 use crate::testing::test_stack::{TestStack, exchange};
 use crate::wire::{Body, Message as Wire};
