@@ -1,9 +1,11 @@
 //! Java headers and `Streamable` values among rgroups members.
 
-use crate::simulated::{simulate, size, until};
+use crate::simulated::{join, ms, secs, simulate, size, until};
+use crate::warnings;
 use rgroups::rpc::{CallOptions, ValueCall};
 use rgroups::streamable::{Class, Decoder, Streamable};
 use rgroups::{AckOptions, Event, Message, ObjectValue, SendError};
+use tokio::time::sleep;
 
 const DECODERS: &[Decoder] = &[Decoder::magic(1900, |r| r.take(4, "trace").map(drop))];
 
@@ -47,6 +49,35 @@ fn header_without_a_decoder_is_skipped_as_failed_and_returns_credit() {
                 a.send(Message::multicast("").with_java_header(id, magic, vec![0; len])).await;
             assert!(matches!(sent, Err(SendError::Encode { .. })), "{sent:?}");
         }
+    });
+}
+
+#[test]
+fn class_without_a_decoder_is_logged_again_after_ten_seconds() {
+    const RECEIVER: &str = "member without decoders";
+    warnings::start_recording();
+    let is_logged = |sender| warnings::all(RECEIVER, "RG0451").iter().any(|w| w.contains(sender));
+    simulate(async |net| {
+        net.set_latency(ms(1), ms(0));
+        let (receiver, _events) = net.host(RECEIVER).builder().connect("test").await.unwrap();
+        let first = join(net.host("first").builder()).await;
+        let early = join(net.host("early").builder()).await;
+        let punctual = join(net.host("punctual").builder()).await;
+        // Warnings are emitted by another thread, and dropped if it lags.
+        for _ in 0..20 {
+            for (delay, sender) in [(secs(20), &first), (ms(9_999), &early), (ms(1), &punctual)] {
+                sleep(delay).await;
+                let message = Message::unicast(receiver.address(), "");
+                sender.send(message.with_java_header(1901, 1900, "abcd")).await.unwrap();
+            }
+            sleep(secs(1)).await;
+            std::thread::sleep(ms(100));
+            if is_logged("punctual") {
+                break;
+            }
+        }
+        assert!(is_logged("punctual"));
+        assert!(!is_logged("early"));
     });
 }
 

@@ -181,6 +181,22 @@ fn stalled_subscription_blocks_the_publisher_and_is_logged_by_its_member() {
 }
 
 #[test]
+fn subscription_with_a_small_backlog_is_not_logged_as_stalled() {
+    warnings::start_recording();
+    simulate(async |net| {
+        let (_, [a]) = start(&net, |builder| builder).await;
+        let b = join(net.host("occasional reader").builder()).await;
+        let _unread = ["small", "large"].map(|name| b.topic::<Padded>(name).subscribe());
+        publish(a.topic("small"), 2, 50_000).await;
+        sleep(secs(10)).await;
+        // Warnings are recorded in order, so one about the small backlog would be the first.
+        publish(a.topic("large"), 10, 50_000).await;
+        let first = warnings::repeated("occasional reader", "RG0437").await;
+        assert!(first.contains("topic \"large\""), "{first}");
+    });
+}
+
+#[test]
 fn unread_events_are_logged_by_their_member() {
     warnings::start_recording();
     simulate(async |net| {

@@ -54,10 +54,15 @@ pub(crate) fn start_recording() {
 
 /// Returns the text of the first warning with this code that `member` has logged.
 pub(crate) fn find(member: &str, code: &str) -> Option<String> {
+    all(member, code).into_iter().next()
+}
+
+/// Returns the texts of all warnings with this code that `member` has logged, oldest first.
+pub(crate) fn all(member: &str, code: &str) -> Vec<String> {
     let has = |fields: &Fields, name, value| fields.0.get(name).is_some_and(|v| v == value);
     let warnings = WARNINGS.lock().expect("not poisoned");
-    let found = warnings.iter().find(|w| has(w, "member", member) && has(w, "code", code))?;
-    found.0.get("message").cloned()
+    let found = warnings.iter().filter(|w| has(w, "member", member) && has(w, "code", code));
+    found.filter_map(|w| w.0.get("message").cloned()).collect()
 }
 
 /// Waits in virtual time for a warning that is repeated every minute. Warnings are emitted by

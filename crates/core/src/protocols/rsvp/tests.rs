@@ -2,14 +2,18 @@
 
 use super::*;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use crate::protocols::reliable::{
+    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
+};
 use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::stack::app::SyncEnd;
 use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
+use crate::types::message::receipt_request_header;
 use crate::types::send;
 use crate::wire::envelope::{AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::route::{Route, RouteFrame, RouteKind};
 use crate::wire::{Address, Body, Flags, Header};
 use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, StabilityEvent, SyncLevel, View, wire};
 use alloc::boxed::Box;
@@ -20,6 +24,19 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn cluster(n: u64) -> Cluster {
     Cluster::new(n, &MfcConfig::default(), &UfcConfig::default(), 60_000)
+}
+
+/// Creates a cluster whose members also run NAKACK2.
+fn reliable_cluster(ids: &[Uuid]) -> Cluster {
+    let below = || -> Vec<Box<dyn Protocol>> {
+        [Box::new(ReliableMulticast::new(Nakack2Config::default())) as _].into()
+    };
+    let mut c =
+        Cluster::over(&below, ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    for m in &mut c.members {
+        m.event_down(Event::Membership(MembershipEvent::BecomeServer));
+    }
+    c
 }
 
 fn sync(level: SyncLevel) -> send::AckOptions {
@@ -534,14 +551,7 @@ fn missed_message_of_a_cancelled_send_fails_the_next_send() {
 fn member_that_skips_a_multicast_at_a_merge_fails_the_send() {
     use crate::types::capabilities::{FLUSH, tagged};
     let ids = [1, 2, 3].map(|n| tagged(n << 32, n, FLUSH));
-    let below = || -> Vec<Box<dyn Protocol>> {
-        [Box::new(ReliableMulticast::new(Nakack2Config::default())) as _].into()
-    };
-    let mut c =
-        Cluster::over(&below, ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
-    for m in &mut c.members {
-        m.event_down(Event::Membership(MembershipEvent::BecomeServer));
-    }
+    let mut c = reliable_cluster(&ids);
     c.lose = Box::new(move |_, to, _| to == ids[1]);
     let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
     c.step();
@@ -556,4 +566,107 @@ fn member_that_skips_a_multicast_at_a_merge_fails_the_send() {
     c.lose = Box::new(|_, _, _| false);
     c.run(5 * SECOND);
     assert_eq!(c.outcome(0, op).expect("the send has completed").failed, [ids[1]]);
+}
+
+#[test]
+fn only_on_receive_is_acknowledged_behind_a_gap() {
+    let mut c = reliable_cluster(&[rgroups_uuid(1), rgroups_uuid(2)]);
+    c.lose = Box::new(|_, _, m| m.body.as_bytes().is_some_and(|bytes| bytes == "lost"));
+    c.send(0, wire::Message::multicast(Body::bytes(&b"lost"[..])));
+    let received = send(&mut c, small_multicast(), sync(SyncLevel::OnReceive));
+    let contiguous = send(&mut c, small_multicast(), sync(SyncLevel::OnContiguous));
+    c.step();
+    assert!(c.delivered[1].is_empty());
+    let o = c.outcome(0, received).expect("the send has completed");
+    assert_eq!(o.acknowledged, [c.id(0), c.id(1)]);
+    assert_eq!(c.result(0, contiguous), None);
+}
+
+fn topic_message(topic: &str) -> wire::Message {
+    let route = Route::new(RouteKind::Topic, topic);
+    let frame = RouteFrame { route: route.key(), echo: true, headers: &[], body: b"hello" };
+    wire::Message::multicast(Body::bytes(frame.to_bytes()))
+}
+
+#[test]
+fn failure_on_an_idle_topic_is_reported_after_traffic_on_many_others() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    c.send(0, topic_message("failed"));
+    c.step();
+    consume_as(&mut c, 1, crate::Disposition::Failed);
+    c.resume(1);
+    // So many topics make the receiver remove its idle lanes.
+    for n in 0..200 {
+        c.send(0, topic_message(&alloc::format!("topic {n}")));
+        c.step();
+    }
+    for (topic, failures) in [("topic 0", 0), ("failed", 1), ("failed", 0)] {
+        let op = send(&mut c, topic_message(topic), sync(SyncLevel::OnDeliver));
+        c.step();
+        assert_eq!(c.outcome(0, op).map(|o| o.failed.len()), Some(failures), "{topic}");
+    }
+}
+
+/// Passes an event of the reliable layers to RSVP at member 0.
+fn report(c: &mut Cluster, event: AckEvent) {
+    c.members[0].event_up(Event::Ack(event));
+    c.step();
+}
+
+#[test]
+fn receipt_acknowledges_a_send_only_for_the_member_that_sent_it() {
+    let ids = [rgroups_uuid(1), id(2), id(3)].into();
+    let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    let request = small_multicast().with_header(ProtId::GMS, receipt_request_header());
+    let op = send(&mut c, request, sync(SyncLevel::OnDeliver));
+    c.step();
+    report(&mut c, AckEvent::ReceiptConfirmed { id: 1, by: id(2) });
+    c.run(11 * SECOND);
+    let o = c.outcome(0, op).expect("the send has timed out");
+    assert_eq!(o.by_stability, [id(2)]);
+    assert_eq!(o.missing, [id(3)]);
+}
+
+#[test]
+fn flush_waits_until_the_receipts_of_jgroups_members_reach_the_target() {
+    let sender = rgroups_uuid(1);
+    let mut c = reliable_cluster(&[sender, id(2), id(3)]);
+    c.send(0, small_multicast());
+    c.send(0, small_multicast());
+    let op = c.next_op();
+    c.command(0, crate::Command::Flush { op, timeout: None });
+    c.run(SECOND);
+    report(&mut c, AckEvent::Receipts { sender, consumed: [(id(2), 2), (id(3), 1)].into() });
+    assert_eq!(c.result(0, op), None, "one member has not consumed the second multicast");
+    report(&mut c, AckEvent::Receipts { sender, consumed: [(id(2), 2), (id(3), 2)].into() });
+    let o = c.outcome(0, op).expect("the flush has completed");
+    assert_eq!(o.acknowledged, [sender, id(2), id(3)]);
+    assert_eq!(o.by_stability, [id(2), id(3)]);
+}
+
+#[test]
+fn reordered_unicast_does_not_release_the_ack_of_a_later_one() {
+    let below = || -> Vec<Box<dyn Protocol>> {
+        [Box::new(ReliableUnicast::new(Unicast3Config::default())) as _].into()
+    };
+    let ids = [rgroups_uuid(1), rgroups_uuid(2)].into();
+    let mut c = Cluster::over(&below, ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    // The first message opens the connection.
+    c.unicast(0, 1, 1, 0);
+    c.step();
+    let oob = wire::Message::unicast(c.id(1), Body::bytes(&b"x"[..])).with_flags(Flags::OOB);
+    send(&mut c, oob.clone(), sync(SyncLevel::OnDeliver));
+    c.send(0, oob.clone());
+    let last = send(&mut c, oob, sync(SyncLevel::OnDeliver));
+    let [first, second, third] = c.members[0].sent().try_into().expect("three messages were sent");
+
+    // Prevent the retransmission of the delayed messages.
+    c.lose = Box::new(|from, _, _| from == rgroups_uuid(1));
+    for message in [third, first, second] {
+        assert_eq!(c.result(0, last), None, "the second message has not arrived");
+        c.members[1].arrive(1, message);
+        c.step();
+    }
+    assert_eq!(c.outcome(0, last).map(|o| &o.acknowledged[..]), Some(&[c.id(1)][..]));
 }

@@ -1,6 +1,7 @@
 //! Tests of when credit is granted and requested.
 
 use super::*;
+use crate::{AckEvent, Event};
 
 #[test]
 fn receivers_grant_once_when_the_threshold_is_reached() {
@@ -214,4 +215,35 @@ fn unneeded_overdraft_is_not_lost() {
         let (out, incoming) = (c.account(s, Pool::Multicast, r), c.account(r, Pool::Multicast, s));
         assert_eq!(out.balance + incoming.ungranted, 100_000, "{s} to {r}");
     }
+}
+
+/// Returns the members that member 0 has reminded of its multicasts since the previous call.
+fn take_reminders(c: &Cluster) -> Vec<Uuid> {
+    let mut events = c.members[0].below.lock().expect("the event log mutex is not poisoned");
+    let mut reminded = Vec::new();
+    for (_, event) in events.drain(..) {
+        if let Event::Ack(AckEvent::Unacknowledged(members)) = event {
+            reminded.extend(members);
+        }
+    }
+    reminded
+}
+
+#[test]
+fn blocker_is_reminded_of_multicasts_until_it_grants_the_request() {
+    let mut c = cluster(3, 1_000_000, 0.1);
+    c.consuming[2] = false;
+    for _ in 0..11 {
+        c.multicast_filled(0, 100_000, 1);
+    }
+    c.run(5 * SECOND);
+    assert_eq!(request_times(&c, c.id(2)).len(), 1);
+    assert_eq!(take_reminders(&c), [], "the request has only just been sent");
+    for _ in 0..3 {
+        c.run(SECOND);
+        assert_eq!(take_reminders(&c), [c.id(2)]);
+    }
+    c.resume(2);
+    c.run(5 * SECOND);
+    assert_eq!(take_reminders(&c), []);
 }

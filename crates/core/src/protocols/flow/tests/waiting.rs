@@ -191,3 +191,20 @@ fn backlog_above_a_progressing_queue_is_not_reported() {
     }
     assert_eq!(c.blocked[0], []);
 }
+
+#[test]
+fn multicast_without_loopback_is_blocked_only_by_other_members() {
+    let mut c = cluster(2, 100_000, 0.1);
+    c.consuming.fill(false);
+    c.multicast_filled(0, 100_000, 1);
+    let mut m = Message::multicast(Body::bytes([2].repeat(10_000)));
+    m.hints = Hints::DONT_LOOPBACK;
+    let op = c.send(0, m);
+    c.run(6 * SECOND);
+    assert_eq!(c.blocked[0], [(Some(op), [c.id(1)].into())]);
+    assert_eq!(request_times(&c, c.id(0)), []);
+    assert_eq!(request_times(&c, c.id(1)).len(), 1);
+    c.resume(1);
+    c.step();
+    assert!(c.sent(0, op));
+}
