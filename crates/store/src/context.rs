@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::engine::Input;
 use crate::message::{Lane, Message, ReplicaInfo, Request, Response};
 use crate::network::Network;
+use crate::storage::SyncTimer;
 use crate::{Config, Host, Metrics, Notice, Time, lock};
 
 #[derive(Debug)]
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     inputs: mpsc::UnboundedSender<Input>,
     /// Whether the engine will flush the network without a further input.
     pub(crate) will_flush: AtomicBool,
+    pub(crate) sync_timer: SyncTimer,
 }
 
 #[derive(Debug, Default)]
@@ -56,6 +58,7 @@ impl Context {
             calls: Mutex::default(),
             inputs,
             will_flush: AtomicBool::new(false),
+            sync_timer: SyncTimer::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use rgroups_core::VecMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rgroups_store::SimulatedDisk;
 
@@ -15,6 +16,8 @@ pub(super) struct Disk {
 pub(super) struct Faults {
     pub(super) is_failing: bool,
     pub(super) ignores_syncs: bool,
+    pub(super) is_hanging: bool,
+    pub(super) sync_delay: Duration,
 }
 
 impl Disk {
@@ -29,6 +32,8 @@ impl Disk {
         for directory in self.directories.values() {
             directory.set_failing(self.faults.is_failing);
             directory.set_ignoring_syncs(self.faults.ignores_syncs);
+            directory.set_hanging(self.faults.is_hanging);
+            directory.set_sync_delay(self.faults.sync_delay);
         }
     }
 

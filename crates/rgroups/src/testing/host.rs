@@ -135,10 +135,29 @@ impl Host {
         self.state.borrow().disk = Default::default();
     }
 
-    /// Makes the writes to the host's disk fail, as if it were full, or succeed again.
+    /// Makes the writes to the host's disk fail for lack of space, or succeed again.
+    ///
+    /// The fault outlasts a [crash](Host::crash). While it lasts, the join of a member with a data
+    /// directory fails with [`ConnectError::Store`](crate::ConnectError::Store).
     #[cfg(feature = "store")]
-    pub fn fail_disk(&self, is_failing: bool) {
-        self.state.borrow().disk.configure(|faults| faults.is_failing = is_failing);
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.state.borrow().disk.configure(|faults| faults.is_failing = is_full);
+    }
+
+    /// Makes the syncs of the host's disk hang, or lets them complete.
+    ///
+    /// A [crash](Host::crash) loses or tears the writes of a hung sync, and the fault outlasts it.
+    /// While it lasts, the join of a member with a data directory waits.
+    #[cfg(feature = "store")]
+    pub fn hang_syncs(&self, is_hanging: bool) {
+        self.state.borrow().disk.configure(|faults| faults.is_hanging = is_hanging);
+    }
+
+    /// Makes each later sync of the host's disk take `delay` longer than the usual 1 to 8 ms.
+    /// Default: zero.
+    #[cfg(feature = "store")]
+    pub fn delay_syncs(&self, delay: Duration) {
+        self.state.borrow().disk.configure(|faults| faults.sync_delay = delay);
     }
 
     /// Makes the host's disk confirm syncs without making anything durable, or work again. No store

@@ -150,7 +150,8 @@ pub(crate) fn spawn(
 
 impl Replica {
     async fn open(&mut self) -> Result<()> {
-        let (storage, mut stored) = Storage::open(&self.config.medium).await?;
+        let (storage, mut stored) =
+            Storage::open(&self.config.medium, self.cx.sync_timer.clone()).await?;
         self.storage = storage;
         match stored.meta.take() {
             None => self.reset(self.meta.id, None, false).await?,

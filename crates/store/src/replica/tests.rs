@@ -10,14 +10,15 @@ use super::seats::{Candidate, Health, Seats, Step};
 use super::types::{Node, Types};
 use crate::message::Identity;
 use crate::runtime::Runtime;
-use crate::storage::{Meta, Storage, Write};
+use crate::storage::{Meta, Storage, SyncTimer, Write};
 use crate::{Medium, SimulatedDisk, StoreId};
 
 struct Builder(fn() -> Medium);
 
 impl StoreBuilder<Types, Log, Machine> for Builder {
     async fn build(&self) -> Result<((), Log, Machine), StorageError<Types>> {
-        let (storage, _) = Storage::open(&self.0()).await.expect("the medium is empty");
+        let (storage, _) =
+            Storage::open(&self.0(), SyncTimer::default()).await.expect("the medium is empty");
         let meta = Meta { cluster: "test".into(), id: 1, store: None, has_copy: true };
         storage.write(vec![Write::Reset(meta)]).await.expect("the disk works");
         let identity = Identity::new(StoreId { created: 1, nonce: 1 }, &[]);

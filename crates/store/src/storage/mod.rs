@@ -7,6 +7,7 @@ mod journal;
 mod simulated;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::database::Database;
 #[cfg(feature = "testing")]
 pub use self::simulated::SimulatedDisk;
+pub(crate) use self::timer::SyncTimer;
 use crate::Medium;
 use crate::message::Identity;
 use crate::replica::types::{Entry, LogId, NodeId, SnapshotMeta, Vote};
@@ -76,7 +78,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Opens the storage and reads it. The error says what failed, and where.
-    pub(crate) async fn open(medium: &Medium) -> io::Result<(Self, Stored)> {
+    pub(crate) async fn open(medium: &Medium, timer: SyncTimer) -> io::Result<(Self, Stored)> {
         let (sender, jobs) = mpsc::unbounded_channel();
         let storage = Self { jobs: Some(sender), failure: Arc::default() };
         let failure = Arc::clone(&storage.failure);
@@ -89,7 +91,7 @@ impl Storage {
                 let work = move || match Database::open_directory(&path, salt) {
                     Ok((database, stored)) => {
                         let _ = sender.send(Ok(stored));
-                        write_blocking(database, jobs, &failure);
+                        write_blocking(database, jobs, &failure, &timer);
                     }
                     Err(why) => drop(sender.send(Err(io::Error::other(why)))),
                 };
@@ -103,8 +105,9 @@ impl Storage {
             }
             #[cfg(feature = "testing")]
             Medium::Simulated(disk) => {
+                disk.responsive().await;
                 let (database, stored) = disk.open().map_err(io::Error::other)?;
-                crate::runtime::spawn(disk.clone().write(database, jobs, failure));
+                crate::runtime::spawn(disk.clone().write(database, jobs, failure, timer));
                 Ok((storage, stored))
             }
         }
@@ -147,9 +150,11 @@ fn write_blocking(
     mut database: Database,
     mut jobs: mpsc::UnboundedReceiver<Job>,
     failure: &OnceLock<String>,
+    timer: &SyncTimer,
 ) {
     let mut batch = Vec::new();
     while jobs.blocking_recv_many(&mut batch, MAX_BATCH) > 0 {
+        let _measurement = timer.start();
         if let Err(why) = database.commit(batch.iter().flat_map(|(writes, _)| writes)) {
             let _ = failure.set(why);
             return;

@@ -10,19 +10,29 @@ use redb::{BackendError, StorageBackend};
 use tokio::sync::mpsc;
 
 use super::database::{Database, builder};
-use super::{Job, MAX_BATCH, Stored, acknowledge, is_close};
+use super::{Job, MAX_BATCH, Stored, SyncTimer, acknowledge, is_close};
 use crate::{lock, runtime};
 
 /// The unit in which writes are atomic, in bytes.
 const SECTOR: usize = 512;
 /// The longest time that a sync takes, in milliseconds.
 const MAX_SYNC_MS: u64 = 8;
+/// The interval at which a hung operation checks whether it can continue.
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One data directory on a simulated disk. Clones refer to the same directory.
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedDisk {
     database: Arc<Mutex<Inode>>,
     journal: Arc<Mutex<Inode>>,
+    latency: Arc<Mutex<Latency>>,
+}
+
+/// The faults that make syncs take longer.
+#[derive(Debug, Default)]
+struct Latency {
+    is_hanging: bool,
+    delay: Duration,
 }
 
 /// The content and state of one file.
@@ -119,6 +129,23 @@ impl SimulatedDisk {
         self.inodes().for_each(|mut inode| inode.ignores_syncs = ignores_syncs);
     }
 
+    /// Makes syncs and the opening of the directory wait, or lets them continue.
+    pub fn set_hanging(&self, is_hanging: bool) {
+        lock(&self.latency).is_hanging = is_hanging;
+    }
+
+    /// Makes each later batch of writes take `delay` longer.
+    pub fn set_sync_delay(&self, delay: Duration) {
+        lock(&self.latency).delay = delay;
+    }
+
+    /// Waits while the disk hangs.
+    pub(super) async fn responsive(&self) {
+        while lock(&self.latency).is_hanging {
+            tokio::time::sleep(HANG_POLL_INTERVAL).await;
+        }
+    }
+
     pub(super) fn open(&self) -> Result<(Database, Stored), String> {
         let fail = |why: &dyn std::fmt::Display| format!("cannot use the simulated disk: {why}");
         let open = |inode| File::open(inode).ok_or_else(|| fail(&"it is locked by another member"));
@@ -136,14 +163,19 @@ impl SimulatedDisk {
         mut database: Database,
         mut jobs: mpsc::UnboundedReceiver<Job>,
         failure: Arc<OnceLock<String>>,
+        timer: SyncTimer,
     ) {
         let mut batch = Vec::new();
         while jobs.recv_many(&mut batch, MAX_BATCH).await > 0 {
+            let _measurement = timer.start();
             if let Err(why) = database.commit(batch.iter().flat_map(|(writes, _)| writes)) {
                 let _ = failure.set(why);
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(1 + runtime::random() % MAX_SYNC_MS)).await;
+            let usual = Duration::from_millis(1 + runtime::random() % MAX_SYNC_MS);
+            let delay = lock(&self.latency).delay;
+            tokio::time::sleep(usual.saturating_add(delay)).await;
+            self.responsive().await;
             self.complete_syncs();
             if batch.iter().any(is_close) {
                 drop(database);

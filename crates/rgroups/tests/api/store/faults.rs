@@ -55,7 +55,7 @@ fn failed_disk_is_logged_with_its_cause() {
     warnings::start_recording();
     simulate(async |net| {
         let node = Node::start(&net, "full disk", |builder| durable(builder).voters(1)).await;
-        node.host.fail_disk(true);
+        node.host.set_disk_full(true);
         assert!(node.map("m").timeout(secs(1)).put(1, 1).await.is_err());
         let text = warnings::repeated("full disk", "RG0929").await;
         assert!(text.contains("cannot write") && text.contains("no storage space"), "{text}");
@@ -162,11 +162,11 @@ fn full_disks_at_all_voters_lose_no_acknowledged_write() {
     simulate(async |net| {
         let mut nodes: [Node; 3] = replicas(&net, durable).await;
         write(&nodes[0], 1, 1).await;
-        nodes.iter().for_each(|node| node.host.fail_disk(true));
+        nodes.iter().for_each(|node| node.host.set_disk_full(true));
         assert!(nodes[1].map("m").timeout(secs(4)).put(2, 2).await.is_err());
         for node in &nodes {
             node.host.crash();
-            node.host.fail_disk(false);
+            node.host.set_disk_full(false);
         }
         for node in &mut nodes {
             node.restart(durable).await;
@@ -181,7 +181,7 @@ fn replicas_with_failed_disks_are_named_and_prevent_a_second_founding() {
         let a = Node::start(&net, "A", |builder| durable(builder).voters(1)).await;
         write(&a, 1, 1).await;
         sleep(secs(1)).await;
-        a.host.fail_disk(true);
+        a.host.set_disk_full(true);
         assert!(a.map("m").timeout(secs(1)).put(2, 2).await.is_err());
         let b = Node::start(&net, "B", |builder| durable(builder).voters(1)).await;
         sleep(secs(3)).await;

@@ -68,7 +68,7 @@ fn standby_replaces_a_voter_whose_disk_fails() {
             nodes.swap(0, failing);
             let [victim, b, c, standby] = nodes;
             let (loads, began) = ([Load::start(&victim), Load::start(&b)], net.elapsed());
-            victim.host.fail_disk(true);
+            victim.host.set_disk_full(true);
             until(|| voters_are(&victim, &[&b, &c, &standby])).await;
             assert!(net.elapsed() - began < secs(5), "{:?}", net.elapsed() - began);
             assert_eq!(role(&victim), StoreRole::Failed);
