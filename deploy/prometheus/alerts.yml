@@ -1,5 +1,5 @@
 # Alert rules for the metrics of rgroups members. If one Prometheus scrapes several clusters with the
-# same name, add the label that separates them, such as `namespace`, to both `by` clauses.
+# same name, add the label that separates them, such as `namespace`, to all `by` clauses.
 groups:
   - name: rgroups
     rules:
@@ -38,6 +38,14 @@ groups:
         annotations:
           summary: The store of cluster {{ $labels.group }} has fewer reachable voters than configured
           description: It tolerates fewer failures. Restart the missing voters, or start another replica.
+
+      - alert: RgroupsStoreCorrupt
+        expr: max by (group) (rgroups_store_corrupt_replicas + rgroups_store_disputed_replicas) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A copy of the store of cluster {{ $labels.group }} is damaged
+          description: Run `rgroups store status`, which names the replica, and follow the remedy for RG0960 or RG0961.
 
       - alert: RgroupsStoreAlmostFull
         expr: rgroups_store_bytes > 0.8 * rgroups_store_quota_bytes and rgroups_store_is_leader == 1

@@ -39,6 +39,9 @@ pub(crate) enum Input {
     },
     ReplicaStopped,
     Abort,
+    /// Changes the state of this replica alone.
+    #[cfg(test)]
+    Damage(fn(&mut crate::state::State)),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +154,10 @@ impl Engine {
             Input::ReplicaStopped if self.phase == Phase::Stopping => self.phase = Phase::Stopped,
             Input::ReplicaStopped => self.replica = None,
             Input::Abort => self.phase = Phase::Stopped,
+            #[cfg(test)]
+            Input::Damage(change) => {
+                self.tell_replica(ReplicaInput::Damage(change));
+            }
         }
     }
 

@@ -90,4 +90,8 @@ pub enum Notice {
     HandoverIncomplete,
     /// This member has sent a datagram that cannot be decoded.
     Malformed(Uuid),
+    /// Describes the damage because of which this replica no longer keeps a copy.
+    Corrupt(String),
+    /// Describes a difference between this replica's state and another, which no majority decides.
+    Disputed(String),
 }

@@ -14,9 +14,11 @@
 
 mod admin;
 mod api;
+mod checksum;
 mod client;
 mod config;
 mod context;
+mod corruption;
 mod engine;
 mod handle;
 mod host;

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Outcome, Record, Rejection, Update, Watch, WatchId};
 use crate::replica::types::{LogId, Node, NodeId, SnapshotMeta, Types, Vote};
-use crate::state::{Decoder, Operation, RequestId, SessionId};
+use crate::state::{Decoder, Operation, RequestId, SessionId, StateHash};
 use crate::status::StoreId;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The number of predecessors that an identity lists.
 const MAX_PREDECESSORS: usize = 32;
@@ -128,6 +128,8 @@ pub(crate) struct ReplicaInfo {
     pub(crate) holding: Holding,
     /// Unless it holds a copy: the voters that it last knew of.
     pub(crate) last_voters: Vec<Seat>,
+    /// Whether it has failed because its copy is damaged.
+    pub(crate) is_corrupt: bool,
 }
 
 /// What a replica holds.
@@ -192,6 +194,18 @@ pub(crate) struct CopyInfo {
     pub(crate) quota: u64,
     /// Present while it is a leader that reaches a majority.
     pub(crate) leading: Option<Leading>,
+    pub(crate) audit: AuditInfo,
+}
+
+/// How the state of a replica compares with those of the voters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AuditInfo {
+    /// Its latest hashes, newest first.
+    pub(crate) hashes: Vec<StateHash>,
+    /// The last log index at which a majority had the same hash, or 0.
+    pub(crate) confirmed: u64,
+    /// Whether a voter has another hash, and no majority has decided between them.
+    pub(crate) is_disputed: bool,
 }
 
 /// A voter, and the latest address that it is known to have.

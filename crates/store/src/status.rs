@@ -82,6 +82,10 @@ pub struct Status {
     pub founders: Vec<String>,
     /// The names of the reachable replicas whose storage has failed.
     pub failed_replicas: Vec<String>,
+    /// The names of the failed replicas whose copies are damaged. They need empty data directories.
+    pub corrupt_replicas: Vec<String>,
+    /// The names of the replicas whose states differ, while no majority shows which one is damaged.
+    pub disputed_replicas: Vec<String>,
     /// The part of this member.
     pub role: Role,
     /// The id of this member's latest session.
@@ -104,6 +108,8 @@ pub struct Metrics {
     pub term: u64,
     /// The index of the last entry of the leader's log.
     pub log_index: u64,
+    /// The last log index at which this replica had the same state as a majority of the voters, or 0.
+    pub verified_index: u64,
     /// The operations of this member that have no result yet.
     pub pending_requests: u64,
     /// The locks that this member holds.

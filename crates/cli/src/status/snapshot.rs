@@ -226,6 +226,12 @@ fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
         parts.push(format!("{} of {} reachable", best.reachable_voters, best.voters));
         parts.push(format!("target {}", best.target_voters));
     }
+    if best.corrupt_replicas > 0 {
+        parts.push(format!("corrupt replicas: {} (RG0960)", best.corrupt_replicas));
+    }
+    if best.disputed_replicas > 0 {
+        parts.push(format!("differing replicas: {} (RG0961)", best.disputed_replicas));
+    }
     if best.quota > 0 {
         parts.push(format!("{:.1} of {:.1} MB", best.bytes as f64 / 1e6, best.quota as f64 / 1e6));
     }

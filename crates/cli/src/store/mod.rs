@@ -116,7 +116,9 @@ async fn print_status(ch: &Channel, status: &StoreStatus, json: bool) -> u8 {
 
 /// Formats a voter: `voter A: leader, on disk, zone west`.
 fn describe_voter(voter: &Voter, status: &StoreStatus) -> String {
-    let state = if !voter.is_reachable {
+    let state = if status.corrupt_replicas.contains(&voter.name) {
+        "corrupt"
+    } else if !voter.is_reachable {
         "unreachable"
     } else if voter.member.is_some() && voter.member == status.leader {
         "leader"
@@ -144,6 +146,8 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
         "target_voters": status.target_voters,
         "founders": status.founders,
         "failed_replicas": status.failed_replicas,
+        "corrupt_replicas": status.corrupt_replicas,
+        "disputed_replicas": status.disputed_replicas,
         "role": role(ch, status),
         "state_losses": status.state_losses,
     })

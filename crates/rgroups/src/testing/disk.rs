@@ -37,6 +37,13 @@ impl Disk {
         }
     }
 
+    pub(super) fn flip_bit(&self, mut random: impl FnMut() -> u64) {
+        let index = random() % self.directories.len().max(1) as u64;
+        if let Some(directory) = self.directories.values().nth(index as usize) {
+            directory.flip_bit(random());
+        }
+    }
+
     pub(super) fn cut_power(&self, mut random: impl FnMut() -> u64) {
         self.directories.values().for_each(|directory| directory.cut_power(random()));
     }

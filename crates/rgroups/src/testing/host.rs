@@ -129,6 +129,17 @@ impl Host {
         });
     }
 
+    /// Flips one random bit in one of the host's [data directories](ChannelBuilder::data_dir), usually
+    /// in data that was written recently. The host may be running or crashed.
+    ///
+    /// The flip has no effect if the bit is unused, or is overwritten before it is read. Otherwise the
+    /// running replica [fails](crate::StoreRole::Failed), or a later join returns
+    /// [`ConnectError::Store`](crate::ConnectError::Store). The remedy is [`Host::erase_disk`].
+    #[cfg(feature = "store")]
+    pub fn flip_disk_bit(&self) {
+        self.state.borrow().disk.flip_bit(|| self.random());
+    }
+
     /// Replaces the host's disk by an empty one. Crash the host or close its members first.
     #[cfg(feature = "store")]
     pub fn erase_disk(&self) {

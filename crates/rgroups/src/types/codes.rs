@@ -846,6 +846,22 @@ pub const ALL: &[Code] = &[
         "free or repair the disk and restart the member; a standby takes its seat meanwhile",
     ),
     code(
+        "RG0960",
+        None,
+        "this replica's copy of the store is damaged, so it no longer votes and continues as a \
+         client",
+        "check the host's disk and memory, move the data directory aside, and restart the member; \
+         it then copies the store from the other voters",
+    ),
+    code(
+        "RG0961",
+        None,
+        "the states of two replicas differ, and no majority of the voters shows which one is \
+         damaged",
+        "start the missing voters, which decide; if they are lost, restart the named replicas one \
+         at a time, so that they read their data directories again",
+    ),
+    code(
         "RG1001",
         None,
         "an ordered map needs the SEQUENCER protocol",

@@ -106,6 +106,15 @@ pub struct StoreReport {
     pub term: u64,
     /// The index of the last entry of the leader's log.
     pub log_index: u64,
+    /// The last log index at which this replica had the same state as a majority of the voters, or 0.
+    #[serde(default)]
+    pub verified_index: u64,
+    /// The number of reachable replicas that have failed because their copies are damaged.
+    #[serde(default)]
+    pub corrupt_replicas: u32,
+    /// The number of replicas whose states differ, while no majority shows which one is damaged.
+    #[serde(default)]
+    pub disputed_replicas: u32,
     /// The operations of this member that have no result yet.
     pub pending_requests: u64,
     /// The locks that this member holds.
@@ -288,6 +297,7 @@ mod tests {
         "not_ready": ["stopped", "unresponsive", "shutting_down", "rejoining", "awaiting_state",
             "no_quorum", "runtime_shut_down"],
         "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
+            "verified_index": 3, "corrupt_replicas": 1, "disputed_replicas": 2,
             "target_voters": 5, "is_voter": true, "is_leader": false, "state_losses": 2, "bytes": 4,
             "quota": 6, "term": 7, "log_index": 8, "pending_requests": 9, "locks_held": 10,
             "locks_lost": 11},

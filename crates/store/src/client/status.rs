@@ -84,12 +84,22 @@ impl StatusTracker {
                 let seats = replica.info.last_voters.iter();
                 status.voters = seats.map(|seat| describe(seat, peers, now)).collect();
             }
+            if replica.info.is_corrupt {
+                status.corrupt_replicas.push(replica.info.node.name.clone());
+            }
+            if replica.info.copy().is_some_and(|copy| copy.audit.is_disputed) {
+                status.disputed_replicas.push(replica.info.node.name.clone());
+            }
             if replica.info.has_failed() {
                 status.failed_replicas.push(replica.info.node.name.clone());
             }
         }
         status.voters.sort_by(|a, b| a.name.cmp(&b.name));
         status.failed_replicas.sort();
+        status.corrupt_replicas.sort();
+        status.disputed_replicas.sort();
+        metrics.verified_index =
+            own.and_then(|own| own.copy()).map_or(0, |copy| copy.audit.confirmed);
         status.role = match own.map(|own| &own.holding) {
             None if cx.config.replica.is_none() => Role::Client,
             Some(Holding::Failed(_)) => Role::Failed,

@@ -88,17 +88,17 @@ fn vectors() -> Vec<(Frame, &'static [u8])> {
     let ack = Ack { stream: 2, next: 3, received: vec![5], transmission: 9 };
     let request = ToLeader::Request { id: 8, floor: 6, op: Operation::Release(4) };
     vec![
-        (Frame::Ping(presence), b"\x01\x00\x05\x01\x00"),
-        (Frame::Message(Message::ToLeader(7, request)), b"\x01\x03\x00\x07\x01\x08\x06\x02\x04"),
+        (Frame::Ping(presence), b"\x02\x00\x05\x01\x00"),
+        (Frame::Message(Message::ToLeader(7, request)), b"\x02\x03\x00\x07\x01\x08\x06\x02\x04"),
         (
             Frame::Message(Message::ToClient(7, ToClient::Grant(8, Some(9)))),
-            b"\x01\x03\x01\x07\x02\x08\x01\x09",
+            b"\x02\x03\x01\x07\x02\x08\x01\x09",
         ),
-        (Frame::Chunk(Lane::Data, chunk), b"\x01\x04\x01\x02\xac\x02\x04\x02ab"),
-        (Frame::Ack(Lane::Bulk, ack), b"\x01\x05\x02\x02\x03\x01\x05\x09"),
+        (Frame::Chunk(Lane::Data, chunk), b"\x02\x04\x01\x02\xac\x02\x04\x02ab"),
+        (Frame::Ack(Lane::Bulk, ack), b"\x02\x05\x02\x02\x03\x01\x05\x09"),
         (
             Frame::Relay(Uuid::new(1, 2), Bytes::from_static(b"x")),
-            b"\x01\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01x",
+            b"\x02\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01x",
         ),
     ]
 }

@@ -6,6 +6,7 @@ use std::error::Error;
 use std::io;
 
 use crate::Medium;
+use crate::corruption::Corruption;
 use crate::state::SnapshotError;
 
 /// A failure after which the replica gives up its copy.
@@ -33,6 +34,15 @@ pub(super) enum ReplicaError {
 }
 
 impl ReplicaError {
+    /// Returns the damage that has caused this failure, if any.
+    pub(super) fn corruption(&self) -> Option<&Corruption> {
+        match self {
+            Self::Storage(error) => Corruption::of(error),
+            Self::Unusable { cause, .. } => cause.corruption(),
+            _ => None,
+        }
+    }
+
     /// Wraps an error of openraft, which has one type for each operation.
     pub(super) fn raft(error: impl Error + Send + Sync + 'static) -> Self {
         Self::Raft(Box::new(error))
@@ -73,4 +83,6 @@ pub(super) enum Refusal {
     QuotaExceeded { quota: u64 },
     #[error(transparent)]
     UnreadableLog(io::Error),
+    #[error("it has received a damaged log entry")]
+    DamagedEntry,
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 
+use super::audit::Audit;
 use super::types::{Entry, LogId, Types, Vote};
 use crate::storage::{Storage, Write};
 use crate::{lock, runtime};
@@ -22,6 +23,7 @@ const ENTRY_OVERHEAD: u64 = 200;
 pub(super) struct Log {
     content: Arc<Mutex<Content>>,
     storage: Storage,
+    pub(super) audit: Audit,
 }
 
 #[derive(Debug, Default)]
@@ -57,9 +59,11 @@ impl Log {
         purged: Option<LogId>,
         entries: Vec<Entry>,
     ) -> Self {
+        let audit = Audit::default();
+        audit.note_appended(&entries);
         let mut content = Content { vote, purged, ..Content::default() };
         entries.into_iter().for_each(|entry| content.insert(entry));
-        Self { content: Arc::new(Mutex::new(content)), storage }
+        Self { content: Arc::new(Mutex::new(content)), storage, audit }
     }
 
     pub(super) fn last(&self) -> Option<LogId> {
@@ -77,8 +81,10 @@ impl Log {
         content.purged.is_some() || content.entries.values().any(is_command)
     }
 
-    pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> Vec<Entry> {
-        lock(&self.content).entries.range(range).map(|(_, entry)| entry.clone()).collect()
+    /// Returns the entries in `range`. Fails if one is damaged.
+    pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<Entry>> {
+        let content = lock(&self.content);
+        self.audit.verify(content.entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     /// Returns the last entry that is followed by at least `bytes` of others.
@@ -99,7 +105,7 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        Ok(self.entries(range))
+        self.entries(range)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -112,7 +118,7 @@ impl RaftLogReader<Types> for Log {
                 break;
             }
         }
-        Ok(entries)
+        self.audit.verify(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -144,6 +150,7 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        self.audit.note_appended(&entries);
         let mut content = lock(&self.content);
         entries.iter().for_each(|entry| content.insert(entry.clone()));
         // The leader replicates the entries while it syncs them.

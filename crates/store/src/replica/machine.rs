@@ -10,6 +10,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tokio::sync::mpsc;
 
 use super::ReplicaInput;
+use super::audit::Audit;
 use super::types::{Entry, LogId, RaftSnapshot, SnapshotMeta, StoredMembership, Types};
 use crate::lock;
 use crate::message::{Identity, decode};
@@ -23,6 +24,7 @@ pub(crate) struct Machine {
     /// Held while a snapshot is written. `None` once the machine must write no more.
     storage: Arc<tokio::sync::Mutex<Option<Storage>>>,
     replica: mpsc::UnboundedSender<ReplicaInput>,
+    audit: Audit,
 }
 
 /// The result of the applied entries.
@@ -46,9 +48,12 @@ pub(super) fn apply_entry(
     effects: &mut Vec<Effect>,
 ) -> io::Result<bool> {
     let EntryPayload::Normal(payload) = &entry.payload else { return Ok(true) };
+    if entry.is_hash_request() {
+        return Ok(true);
+    }
     let batch: Batch = decode(&payload.0).ok_or_else(|| {
         let index = entry.log_id.index;
-        io::Error::other(format!("log entry {index} is from a later version, or is corrupt"))
+        io::Error::other(format!("log entry {index} is from a later version"))
     })?;
     let is_current = batch.term == entry.log_id.leader_id.term;
     if is_current {
@@ -98,10 +103,11 @@ impl Machine {
         storage: Storage,
         snapshot: Option<(SnapshotMeta, State)>,
         replica: mpsc::UnboundedSender<ReplicaInput>,
+        audit: Audit,
     ) -> Self {
         let applied = snapshot.map(|(meta, state)| Applied::of_snapshot(meta, state));
         let applied = Arc::new(Mutex::new(applied.unwrap_or_default()));
-        Self { applied, identity, storage: Arc::new(Some(storage).into()), replica }
+        Self { applied, identity, storage: Arc::new(Some(storage).into()), replica, audit }
     }
 
     pub(super) fn applied(&self) -> MutexGuard<'_, Applied> {
@@ -159,6 +165,9 @@ impl RaftStateMachine<Types> for Machine {
         let mut input = ReplicaInput::Applied;
         while let Some((entry, responder)) = entries.try_next().await? {
             let is_applied = self.applied().apply(&entry)?;
+            if entry.is_hash_request() {
+                self.audit.hash(entry.log_id.index, &self.applied().state);
+            }
             if let Some(responder) = responder {
                 responder.send(is_applied);
             }

@@ -1,6 +1,9 @@
 //! The task of a replica. It owns the storage, runs a Raft node while it holds a copy, and serves the
 //! calls of other members.
 
+mod audit;
+mod corrupt;
+mod entry;
 mod error;
 mod leader;
 mod lineage;
@@ -62,6 +65,8 @@ pub(crate) enum ReplicaInput {
     Completed(u64, Completion),
     MembershipChanged(StoreId),
     Stop,
+    #[cfg(test)]
+    Damage(fn(&mut crate::state::State)),
 }
 
 /// Where the response to a call goes.
@@ -135,7 +140,7 @@ pub(crate) fn spawn(
         if opened.is_ok() {
             replica.cx.notify(Notice::Started(Ok(())));
             if let Err(error) = replica.run(&mut inputs).await {
-                replica.fail(error);
+                replica.fail(error).await;
             }
         }
         drop(inputs);
@@ -179,9 +184,12 @@ impl Replica {
         let _ = self.storage.write(vec![Write::Close]).await;
     }
 
-    fn fail(&self, error: ReplicaError) {
+    async fn fail(&mut self, error: ReplicaError) {
         // A failed write also stops Raft, whose error says less.
         let cause = self.storage.failure().map_or(error, ReplicaError::Storage);
+        if let Some(corruption) = cause.corruption() {
+            return self.stop_as_corrupt(corruption.clone()).await;
+        }
         self.cx.notify(Notice::StorageFailed(cause.to_string()));
         let store = self.cx.network().peers.store.clone();
         self.cx.announce(self.describe(Holding::Failed(store)));
@@ -227,6 +235,8 @@ impl Replica {
         let was_active = self.node.as_ref().is_some_and(is_active);
         match (input, &mut self.node) {
             (ReplicaInput::Review, _) => return true,
+            #[cfg(test)]
+            (ReplicaInput::Damage(change), Some(node)) => change(&mut node.machine.applied().state),
             (ReplicaInput::Client(member, connection, message), node) => {
                 let node = node.as_mut().filter(|node| match message {
                     ToLeader::Hello { store, .. } => store == node.identity.id,
@@ -283,7 +293,13 @@ impl Replica {
             Holding::Copy(_) | Holding::Nothing { .. } => Vec::new(),
             Holding::Standby(_) | Holding::Failed(_) => self.last_voters.clone(),
         };
-        ReplicaInfo { id: self.meta.id, node: self.own_node(), holding, last_voters }
+        ReplicaInfo {
+            id: self.meta.id,
+            node: self.own_node(),
+            holding,
+            last_voters,
+            is_corrupt: false,
+        }
     }
 
     /// Notes the current voters. Fails if this replica runs on a copy of another's data directory,
@@ -529,6 +545,12 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let node = self.node.as_ref().filter(|node| node.identity.id == store);
         let raft = node.ok_or(Refusal::NoCopyOfStore)?.raft.clone();
+        if let RaftRequest::Append(append) = &request
+            && !append.entries.iter().all(types::Entry::is_intact)
+        {
+            self.cx.notify(Notice::Malformed(responder.to));
+            return Err(Refusal::DamagedEntry);
+        }
         let state = match request {
             RaftRequest::Install(..) => self.transfers.finish_upload(responder.to)?.state,
             _ => Default::default(),

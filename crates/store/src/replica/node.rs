@@ -17,7 +17,7 @@ use super::log::Log;
 use super::machine::{Machine, apply_entry};
 use super::seats::{Candidate, Seats, Step};
 use super::transport::Transport;
-use super::types::{NOBODY, NodeId, Raft, RaftMetrics, StoredMembership, Vote};
+use super::types::{NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
 use super::{CAUGHT_UP, ReplicaInput};
 use crate::context::Context;
 use crate::message::{CopyInfo, Holding, Identity, Leading, Seat};
@@ -88,9 +88,15 @@ impl RaftNode {
     ) -> Result<Self, ReplicaError> {
         let log = Log::new(storage.clone(), stored.vote, stored.purged, stored.log);
         let is_established = stored.snapshot.is_some() || log.has_commands();
-        let machine =
-            Machine::new(identity.clone(), storage.clone(), stored.snapshot, inputs.clone());
-        let transport = Transport { cx: Arc::clone(cx), identity: identity.clone() };
+        let machine = Machine::new(
+            identity.clone(),
+            storage.clone(),
+            stored.snapshot,
+            inputs.clone(),
+            log.audit.clone(),
+        );
+        let transport =
+            Transport { cx: Arc::clone(cx), identity: identity.clone(), audit: log.audit.clone() };
         let config = Arc::new(raft_config(&cx.config)?);
         let raft = Raft::new(id, config, transport, log.clone(), machine.clone()).await;
         let raft = raft.map_err(ReplicaError::raft)?;
@@ -131,7 +137,7 @@ impl RaftNode {
         let mut state = applied.state.clone();
         if !self.leader.as_ref().is_some_and(|leader| leader.is_active) {
             let next = applied.meta.last_log_id.map_or(0, |id| id.index + 1);
-            for entry in self.log.entries(next..) {
+            for entry in self.log.entries(next..)? {
                 apply_entry(&mut state, &entry, &mut Vec::new())?;
             }
         }
@@ -176,6 +182,7 @@ impl RaftNode {
         epochs: &mut u64,
     ) -> Result<CopyInfo, ReplicaError> {
         let metrics = self.raft.metrics().borrow_watched().clone();
+        self.log.audit.check_log()?;
         metrics.running_state.clone().map_err(ReplicaError::raft)?;
         let now = self.cx.now();
         self.is_established = self.is_established || self.log.has_commands();
@@ -191,11 +198,14 @@ impl RaftNode {
             self.replace_departed_leader(&metrics, now);
         }
         self.compact(&metrics, now);
+        self.request_hashes(&metrics, now);
         // A change survives the leader only once it is committed.
         let membership = match leading {
             Some(_) => &metrics.committed_membership_config,
             None => &metrics.membership_config,
         };
+        let voters = self.seats(membership);
+        let audit = self.log.audit.review(&self.cx, &voters)?;
         let applied = self.machine.applied();
         Ok(CopyInfo {
             identity: self.identity.clone(),
@@ -203,13 +213,14 @@ impl RaftNode {
             term: metrics.current_term,
             last_log: self.log.last().max(applied.meta.last_log_id),
             membership: *membership.log_id(),
-            voters: self.seats(membership),
+            voters,
             target_voters: Some(applied.state.target_voters)
                 .filter(|n| *n > 0)
                 .unwrap_or(config.voters),
             bytes: applied.state.bytes(),
             quota: config.quota,
             leading,
+            audit,
         })
     }
 
@@ -235,6 +246,17 @@ impl RaftNode {
                 (*epochs, metrics.current_term),
                 self.machine.applied().state.time,
             ));
+        }
+    }
+
+    /// Proposes a hash request if this replica leads other voters, and one is due.
+    fn request_hashes(&self, metrics: &RaftMetrics, now: Time) {
+        let Some(leader) = self.leader.as_ref().filter(|leader| leader.is_active) else { return };
+        let state_bytes = self.machine.applied().state.bytes();
+        if metrics.membership_config.voter_ids().count() > 1
+            && self.log.audit.poll_request(leader.since, state_bytes, now)
+        {
+            self.spawn(|raft| async move { raft.client_write(Payload::HASH_REQUEST).await });
         }
     }
 

@@ -24,7 +24,8 @@ impl StoreBuilder<Types, Log, Machine> for Builder {
         let identity = Identity::new(StoreId { created: 1, nonce: 1 }, &[]);
         let (replica, _) = tokio::sync::mpsc::unbounded_channel();
         let log = Log::new(storage.clone(), None, None, Vec::new());
-        Ok(((), log, Machine::new(identity, storage, None, replica)))
+        let machine = Machine::new(identity, storage, None, replica, log.audit.clone());
+        Ok(((), log, machine))
     }
 }
 

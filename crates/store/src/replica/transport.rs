@@ -14,6 +14,7 @@ use openraft::raft::{
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
+use super::audit::Audit;
 use super::types::{Node, NodeId, RaftSnapshot, Types, Vote};
 use crate::context::Context;
 use crate::message::{Identity, Lane, RaftRequest, Request, Response};
@@ -30,12 +31,14 @@ type AppendResults<'a> = BoxStream<'a, Result<AppendResult<Types>, RPCError<Type
 pub(super) struct Transport {
     pub(super) cx: Arc<Context>,
     pub(super) identity: Identity,
+    pub(super) audit: Audit,
 }
 
 pub(super) struct Peer {
     cx: Arc<Context>,
     identity: Identity,
     id: NodeId,
+    audit: Audit,
     /// The lane of appends. Heartbeats have none, because a late one is useless.
     lane: Option<Lane>,
 }
@@ -45,7 +48,7 @@ impl RaftNetworkFactory<Types> for Transport {
 
     async fn new_client(&mut self, id: NodeId, _: &Node) -> Peer {
         let (cx, identity) = (Arc::clone(&self.cx), self.identity.clone());
-        Peer { cx, identity, id, lane: Some(Lane::Data) }
+        Peer { cx, identity, id, audit: self.audit.clone(), lane: Some(Lane::Data) }
     }
 
     async fn new_heartbeat_client(&mut self, id: NodeId, node: &Node) -> Peer {
@@ -111,7 +114,13 @@ impl Peer {
         for (index, chunk) in (0..).zip(chunks) {
             let request = Request::Upload { index, chunk, is_backup: false };
             self.call(Some(Lane::Bulk), request, INSTALL_TIMEOUT).await?;
+            if index == 0 {
+                // The recipient responds, so the voters compare their states during the transfer.
+                self.audit.request_soon();
+            }
         }
+        let last_index = meta.last_log_id.map_or(0, |id| id.index);
+        self.audit.clear_snapshot(&self.cx, last_index, self.id).await;
         let install = self.request(RaftRequest::Install(vote, meta));
         match self.call(Some(Lane::Bulk), install, INSTALL_TIMEOUT).await? {
             Response::Installed(response) => Ok(response),

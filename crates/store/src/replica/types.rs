@@ -6,6 +6,8 @@ use bytes::Bytes;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::entry::Entry;
+
 /// Identifies a replica. It is random, and lives as long as the replica's log: a Raft node that lost
 /// its log must never return under the same id.
 pub(crate) type NodeId = u64;
@@ -26,6 +28,11 @@ pub(crate) struct Node {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
+impl Payload {
+    /// Has no batch, and asks every replica to hash its state as of this entry.
+    pub(super) const HASH_REQUEST: Self = Self(Bytes::new());
+}
+
 impl fmt::Display for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.0.len())
@@ -34,10 +41,10 @@ impl fmt::Display for Payload {
 
 openraft::declare_raft_types!(
     /// The response to an entry tells whether its batch was applied.
-    pub(crate) Types: D = Payload, R = bool, Node = Node, AsyncRuntime = crate::runtime::Runtime
+    pub(crate) Types: D = Payload, R = bool, Node = Node, Entry = Entry,
+        AsyncRuntime = crate::runtime::Runtime
 );
 
-pub(crate) type Entry = alias::EntryOf<Types>;
 pub(crate) type LogId = alias::LogIdOf<Types>;
 pub(crate) type Vote = alias::VoteOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;

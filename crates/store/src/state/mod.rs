@@ -3,6 +3,7 @@
 //! *Log time* is in microseconds. It starts from the wall clock, advances with the leader's
 //! monotonic clock and never repeats, so it also serves as session id, revision and fencing token.
 
+mod hash;
 mod history;
 mod locks;
 mod maps;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use rgroups_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::hash::StateHash;
 pub(crate) use self::history::History;
 use self::locks::Locks;
 use self::maps::{ENTRY_OVERHEAD, Maps};

@@ -11,7 +11,10 @@ use crate::api::Record;
 use crate::message::{Identity, decode, encode};
 
 /// Its last byte is the version of the format.
-const MAGIC: &[u8] = b"rgroups store\n\x01";
+const MAGIC: &[u8] = b"rgroups store\n\x02";
+pub(super) const VERSION: u8 = MAGIC[MAGIC.len() - 1];
+/// Version 1 has fewer kinds of parts, and is still read.
+const MAGIC_1: &[u8] = b"rgroups store\n\x01";
 const HEADER: usize = 8;
 /// The maximum size of a chunk, in bytes. It fits a page of 512 KiB in redb.
 const CHUNK_BYTES: usize = 500_000;
@@ -124,7 +127,7 @@ impl Decoder {
         self.buffer.put_slice(bytes);
         if let Phase::Magic = self.phase {
             let len = self.buffer.len().min(MAGIC.len());
-            if self.buffer[..len] != MAGIC[..len] {
+            if self.buffer[..len] != MAGIC[..len] && self.buffer[..len] != MAGIC_1[..len] {
                 return Err(SnapshotError::UnknownFormat);
             }
             if len < MAGIC.len() {

@@ -1,6 +1,7 @@
 //! The layout of a data directory. It has a redb file, whose tables map `u64` to bytes, and the
 //! [`Journal`].
 
+use std::cmp::Ordering;
 use std::error::Error;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -10,14 +11,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use redb::backends::FileBackend;
 use redb::{
     DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::journal::{self, Journal};
-use super::{Stored, Write};
+use super::journal::{self, Changes, Journal};
+use super::verified::{Damage, VerifiedFile};
+use super::{Stored, Write, quarantine};
+use crate::checksum::checksum;
+use crate::corruption::Corruption;
 use crate::message::{decode, encode};
 use crate::replica::types::{Entry, SnapshotMeta};
 use crate::state::{Decoder, Encoder, Snapshot};
@@ -32,7 +38,7 @@ const LOG: Table = TableDefinition::new("rgroups.log");
 const CHUNKS: [Table; 2] =
     [TableDefinition::new("rgroups.chunks.0"), TableDefinition::new("rgroups.chunks.1")];
 
-/// The keys of [`RECORDS`].
+/// The keys of [`RECORDS`]. Except for the version, each value is followed by a checksum.
 const FORMAT: u64 = 0;
 const META: u64 = 1;
 const VOTE: u64 = 2;
@@ -40,7 +46,7 @@ const PURGED: u64 = 3;
 const SNAPSHOT: u64 = 4;
 const GENERATION: u64 = 5;
 
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 const CACHE_BYTES: usize = 8_000_000;
 /// How often the opening of a locked file is tried, because its previous user may be closing it.
 const OPEN_ATTEMPTS: u32 = 10;
@@ -55,17 +61,53 @@ pub(super) struct Database {
     directory: Option<PathBuf>,
     /// The index of the current snapshot's table in [`CHUNKS`].
     current: usize,
+    damage: Damage,
 }
 
-pub(super) fn builder() -> redb::Builder {
+/// Opens redb, which verifies all pages. Returns `None` if another member has locked the file.
+pub(super) fn open_redb(file: impl StorageBackend) -> Result<Option<(redb::Database, Damage)>> {
     let mut builder = redb::Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    builder
+    let damage = Damage::default();
+    match builder.create_with_backend(VerifiedFile::new(file, damage.clone())) {
+        Ok(redb) => Ok(Some((redb, damage))),
+        Err(DatabaseError::DatabaseAlreadyOpen) => Ok(None),
+        Err(DatabaseError::Storage(redb::StorageError::Io(error)))
+            if !matches!(
+                error.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+            ) =>
+        {
+            Err(format!("{FILE}: {error}").into())
+        }
+        Err(error @ DatabaseError::Storage(redb::StorageError::PreviousIo)) => {
+            Err(format!("{FILE}: {error}").into())
+        }
+        Err(error) => Err(Corruption(format!("{FILE} is corrupt: {error}")).into()),
+    }
+}
+
+/// Runs `operation`, and says in its error which `action` failed on which `directory`.
+pub(super) fn attempt<T>(
+    action: &str,
+    directory: Option<&Path>,
+    operation: impl FnOnce() -> Result<T>,
+) -> io::Result<T> {
+    let result = catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| {
+        Err(Corruption(format!("{FILE} is corrupt: redb has panicked")).into())
+    });
+    result.map_err(|cause| {
+        let message = match directory {
+            Some(path) => format!("cannot {action} the data directory {}: {cause}", path.display()),
+            None => format!("cannot {action} the simulated disk: {cause}"),
+        };
+        Corruption::rephrase(&*cause, message)
+    })
 }
 
 /// Creates a file that only its owner can read. Unless `is_exclusive` is set, an existing file is
 /// opened instead. A link is refused, because writes would change a file outside the directory.
-fn create_private(path: &Path, is_exclusive: bool) -> io::Result<File> {
+pub(super) fn create_private(path: &Path, is_exclusive: bool) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
     #[cfg(unix)]
@@ -86,25 +128,57 @@ fn create_private(path: &Path, is_exclusive: bool) -> io::Result<File> {
 }
 
 /// Makes the entries of a directory durable.
-fn sync_directory(path: &Path) -> std::io::Result<()> {
+pub(super) fn sync_directory(path: &Path) -> std::io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
-    Ok(decode(bytes).ok_or_else(|| format!("it is corrupt: {what} cannot be decoded"))?)
+fn damaged(what: &str) -> Box<dyn Error> {
+    Corruption(format!("{FILE} is corrupt: {what} is damaged")).into()
+}
+
+fn encode_record<T: Serialize>(value: &T) -> Bytes {
+    encode(&(value, checksum(value)))
+}
+
+fn read<T: Serialize + DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
+    match decode::<(T, u32)>(bytes) {
+        Some((value, expected)) if checksum(&value) == expected => Ok(value),
+        _ => Err(damaged(what)),
+    }
+}
+
+fn check_version(bytes: &[u8]) -> Result<()> {
+    let version: u32 = decode(bytes).ok_or_else(|| damaged("the version"))?;
+    match version.cmp(&VERSION) {
+        Ordering::Equal => Ok(()),
+        Ordering::Less => Err("an earlier, unreleased version of rgroups has written it; take a \
+                               backup with that version, and restore it"
+            .into()),
+        Ordering::Greater => Err("a later version of rgroups has written it".into()),
+    }
+}
+
+/// Writes `snapshot` to the file `KIND-ID.backup` in `directory`.
+pub(super) fn write_backup(directory: &Path, kind: &str, snapshot: &Snapshot) -> io::Result<()> {
+    let temporary = directory.join(format!("{kind}.tmp"));
+    // A crash may have left one behind.
+    let _ = fs::remove_file(&temporary);
+    let mut file = create_private(&temporary, true)?;
+    Encoder::new(snapshot.clone()).try_for_each(|chunk| file.write_all(&chunk))?;
+    file.sync_all()?;
+    let path = directory.join(format!("{kind}-{}.backup", snapshot.identity.id));
+    fs::rename(temporary, path)?;
+    sync_directory(directory)
 }
 
 impl Database {
     /// `salt` is a random number for a new journal.
-    pub(super) fn open_directory(path: &Path, salt: u32) -> Result<(Self, Stored), String> {
-        // redb can panic on a damaged file.
-        let opened =
-            catch_unwind(|| Self::open_file(path, salt).map_err(|error| error.to_string()));
-        let opened = opened.unwrap_or_else(|_| Err(format!("{FILE} is corrupt")));
-        opened.map_err(|why| format!("cannot use the data directory {}: {why}", path.display()))
+    pub(super) fn open_directory(path: &Path, salt: u32) -> io::Result<(Self, Stored)> {
+        attempt("use", Some(path), || Self::open_file(path, salt))
     }
 
     fn open_file(path: &Path, salt: u32) -> Result<(Self, Stored)> {
+        quarantine::check(path)?;
         let file = path.join(FILE);
         fs::create_dir_all(path)?;
         let is_new = !file.exists();
@@ -116,25 +190,17 @@ impl Database {
             sync_directory(&path.join(".."))?;
         }
         for _ in 0..OPEN_ATTEMPTS {
-            match builder().create_with_backend(FileBackend::new(file.try_clone()?)) {
-                Ok(redb) => {
-                    let journal = Box::new(FileBackend::new(journal));
-                    return Self::load(redb, journal, salt, Some(path.to_owned()));
-                }
-                Err(DatabaseError::DatabaseAlreadyOpen) => std::thread::sleep(OPEN_INTERVAL),
-                Err(DatabaseError::Storage(redb::StorageError::Io(error)))
-                    if error.raw_os_error().is_some() =>
-                {
-                    return Err(format!("{FILE}: {error}").into());
-                }
-                Err(error) => return Err(format!("{FILE} is corrupt: {error}").into()),
+            if let Some(redb) = open_redb(FileBackend::new(file.try_clone()?))? {
+                let journal = Box::new(FileBackend::new(journal));
+                return Self::load(redb, journal, salt, Some(path.to_owned()));
             }
+            std::thread::sleep(OPEN_INTERVAL);
         }
         Err("it is locked by another member".into())
     }
 
     pub(super) fn load(
-        redb: redb::Database,
+        (redb, damage): (redb::Database, Damage),
         journal: Box<dyn StorageBackend>,
         salt: u32,
         directory: Option<PathBuf>,
@@ -146,7 +212,7 @@ impl Database {
         let records = match transaction.open_table(RECORDS) {
             Err(TableError::TableDoesNotExist(_)) if transaction.list_tables()?.count() == 0 => {
                 let journal = Journal::create(journal, salt)?;
-                return Ok((Self { journal, redb, directory, current }, stored));
+                return Ok((Self { journal, redb, directory, current, damage }, stored));
             }
             Err(TableError::TableDoesNotExist(_)) => {
                 return Err(format!("{FILE} belongs to another program").into());
@@ -157,7 +223,7 @@ impl Database {
             let (key, value) = record?;
             let bytes = value.value();
             match key.value() {
-                FORMAT if read::<u32>(bytes, "the version")? == VERSION => {}
+                FORMAT => check_version(bytes)?,
                 META => stored.meta = Some(read(bytes, "the identity")?),
                 VOTE => stored.vote = Some(read(bytes, "the vote")?),
                 PURGED => stored.purged = Some(read(bytes, "the start of the log")?),
@@ -165,7 +231,7 @@ impl Database {
                 SNAPSHOT => {
                     let (is_second, meta): (bool, SnapshotMeta) = read(bytes, "the snapshot")?;
                     current = usize::from(is_second);
-                    let corrupt = |why| format!("its snapshot is corrupt: {why}");
+                    let corrupt = |why| Corruption(format!("its snapshot is corrupt: {why}"));
                     let mut decoder = Decoder::default();
                     for chunk in transaction.open_table(CHUNKS[current])?.iter()? {
                         decoder.push(chunk?.1.value()).map_err(corrupt)?;
@@ -175,54 +241,68 @@ impl Database {
                 _ => return Err("a later version of rgroups has written it".into()),
             }
         }
-        let generation = generation.ok_or("an earlier version of rgroups has written it")?;
+        let generation = generation.ok_or_else(|| damaged("the journal's generation"))?;
         let journal = Journal::open(journal, generation)?;
-        let mut database = Self { journal, redb, directory, current };
+        stored.vote = journal.changes().vote.or(stored.vote);
+        let mut database = Self { journal, redb, directory, current, damage };
         // A killed process may have left a record that can be read, but is not synced.
         database.checkpoint(&[])?;
-        for entry in database.redb.begin_read()?.open_table(LOG)?.iter()? {
-            let (index, bytes) = entry?;
-            stored.log.push(read(bytes.value(), &format!("log entry {}", index.value()))?);
+        database.journal.seal()?;
+        for row in database.redb.begin_read()?.open_table(LOG)?.iter()? {
+            let (index, bytes) = row?;
+            match decode::<Entry>(bytes.value()) {
+                Some(entry) if entry.is_intact() && entry.log_id.index == index.value() => {
+                    stored.log.push(entry);
+                }
+                _ => return Err(damaged(&format!("log entry {}", index.value()))),
+            }
         }
         Ok((database, stored))
     }
 
-    /// Applies `writes` atomically, with one sync.
-    pub(super) fn commit<'a>(
-        &mut self,
-        writes: impl Iterator<Item = &'a Write>,
-    ) -> Result<(), String> {
-        let attempt = AssertUnwindSafe(|| self.try_commit(writes).map_err(|e| e.to_string()));
-        catch_unwind(attempt).unwrap_or_else(|_| Err(format!("{FILE} is corrupt"))).map_err(|why| {
-            match &self.directory {
-                Some(path) => {
-                    format!("cannot write to the data directory {}: {why}", path.display())
-                }
-                None => format!("cannot write to the simulated disk: {why}"),
+    /// Applies `writes` atomically. Entries and votes that fit the journal take one sync.
+    pub(super) fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a Write>) -> io::Result<()> {
+        let directory = self.directory.clone();
+        attempt("write to", directory.as_deref(), || {
+            let result = self.try_commit(writes.collect());
+            match self.damage.get() {
+                Some(offset) => Err(damaged(&format!("the page at byte {offset}"))),
+                None => result,
             }
         })
     }
 
-    fn try_commit<'a>(&mut self, writes: impl Iterator<Item = &'a Write>) -> Result<()> {
-        let mut writes: Vec<&Write> = writes.collect();
-        if self.journal.entries().is_empty() {
+    fn try_commit(&mut self, mut writes: Vec<&Write>) -> Result<()> {
+        if self.journal.changes().is_empty() {
             // Closing needs a checkpoint only to empty the journal.
             writes.retain(|write| !matches!(write, Write::Close));
         }
-        let mut appended = Vec::new();
-        for write in &writes {
-            match write {
-                Write::Append(entries) => appended.extend_from_slice(entries),
-                _ => return self.checkpoint(&writes),
-            }
-        }
-        if appended.is_empty() || self.journal.try_append(appended)? {
+        if self.try_journal(&writes)? {
             return Ok(());
         }
-        self.checkpoint(&writes)
+        self.checkpoint(&writes)?;
+        // Nothing relies on a purge, or on a chunk before its snapshot is complete. The changes that the
+        // checkpoint has taken over remain in the journal until the next record seals it.
+        if writes.iter().all(|write| matches!(write, Write::Chunk(..) | Write::Purge(_))) {
+            return Ok(());
+        }
+        self.journal.seal()
     }
 
-    /// Moves the journal's entries to redb, and applies `writes` in the same transaction.
+    /// Returns false if `writes` need a checkpoint.
+    fn try_journal(&mut self, writes: &[&Write]) -> Result<bool> {
+        let mut changes = Changes::default();
+        for write in writes {
+            match write {
+                Write::Append(entries) => changes.entries.extend_from_slice(entries),
+                Write::Vote(vote) => changes.vote = Some(*vote),
+                _ => return Ok(false),
+            }
+        }
+        Ok(changes.is_empty() || self.journal.try_append(changes)?)
+    }
+
+    /// Moves the journal's changes to redb, and applies `writes` in the same transaction.
     fn checkpoint(&mut self, writes: &[&Write]) -> Result<()> {
         let transaction = self.redb.begin_write()?;
         let set = |key, bytes: &[u8]| -> Result<()> {
@@ -236,7 +316,10 @@ impl Database {
             }
             Ok(())
         };
-        append(self.journal.entries())?;
+        append(&self.journal.changes().entries)?;
+        if let Some(vote) = &self.journal.changes().vote {
+            set(VOTE, &encode_record(vote))?;
+        }
         for write in writes {
             let next = 1 - self.current;
             match write {
@@ -246,16 +329,16 @@ impl Database {
                     transaction.delete_table(LOG)?;
                     transaction.open_table(LOG)?;
                     set(FORMAT, &encode(&VERSION))?;
-                    set(META, &encode(meta))?;
+                    set(META, &encode_record(meta))?;
                 }
-                Write::Vote(vote) => set(VOTE, &encode(vote))?,
+                Write::Vote(vote) => set(VOTE, &encode_record(vote))?,
                 Write::Append(entries) => append(entries)?,
                 Write::Truncate(from) => {
                     transaction.open_table(LOG)?.retain_in(*from.., |_, _| false)?
                 }
                 Write::Purge(last) => {
                     transaction.open_table(LOG)?.retain_in(..=last.index, |_, _| false)?;
-                    set(PURGED, &encode(last))?;
+                    set(PURGED, &encode_record(last))?;
                 }
                 Write::Chunk(index, bytes) => {
                     if *index == 0 {
@@ -265,29 +348,21 @@ impl Database {
                 }
                 Write::Snapshot(meta) => {
                     transaction.delete_table(CHUNKS[self.current])?;
-                    set(SNAPSHOT, &encode(&(next == 1, meta)))?;
+                    set(SNAPSHOT, &encode_record(&(next == 1, meta)))?;
                     self.current = next;
                 }
-                Write::Retire(snapshot) => self.write_backup(snapshot)?,
+                Write::Retire(snapshot) => {
+                    if let Some(directory) = &self.directory {
+                        write_backup(directory, "retired", snapshot)?;
+                    }
+                }
                 Write::Close => {}
             }
         }
-        set(GENERATION, &encode(&self.journal.next_generation()))?;
+        set(GENERATION, &encode_record(&self.journal.next_generation()))?;
         transaction.commit()?;
         self.journal.restart();
         Ok(())
-    }
-
-    fn write_backup(&self, snapshot: &Snapshot) -> std::io::Result<()> {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        let temporary = directory.join("retired.tmp");
-        // A crash may have left one behind.
-        let _ = fs::remove_file(&temporary);
-        let mut file = create_private(&temporary, true)?;
-        Encoder::new(snapshot.clone()).try_for_each(|chunk| file.write_all(&chunk))?;
-        file.sync_all()?;
-        fs::rename(temporary, directory.join(format!("retired-{}.backup", snapshot.identity.id)))?;
-        sync_directory(directory)
     }
 }
 
@@ -297,18 +372,21 @@ mod tests {
     use redb::backends::InMemoryBackend;
 
     #[test]
-    fn later_format_is_refused() {
-        for (key, value) in [(FORMAT, VERSION + 1), (GENERATION + 1, 0)] {
-            let redb = builder().create_with_backend(InMemoryBackend::new()).unwrap();
+    fn other_formats_are_refused() {
+        let cases = [
+            (FORMAT, VERSION + 1, "a later"),
+            (GENERATION + 1, 0, "a later"),
+            (FORMAT, 1, "an earlier, unreleased"),
+        ];
+        for (key, value, writer) in cases {
+            let (redb, damage) = open_redb(InMemoryBackend::new()).unwrap().unwrap();
             let transaction = redb.begin_write().unwrap();
             transaction.open_table(RECORDS).unwrap().insert(key, &encode(&value)[..]).unwrap();
             transaction.commit().unwrap();
 
-            let loaded = Database::load(redb, Box::new(InMemoryBackend::new()), 0, None);
-            assert_eq!(
-                loaded.unwrap_err().to_string(),
-                "a later version of rgroups has written it"
-            );
+            let loaded = Database::load((redb, damage), Box::new(InMemoryBackend::new()), 0, None);
+            let message = loaded.unwrap_err().to_string();
+            assert!(message.starts_with(&format!("{writer} version of rgroups")), "{message}");
         }
     }
 }

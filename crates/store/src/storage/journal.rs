@@ -1,4 +1,4 @@
-//! A write-ahead journal of fixed size for the latest log entries.
+//! A write-ahead journal of fixed size for the latest log entries and the latest vote.
 //!
 //! A commit of redb writes about seven scattered pages, and a record of the journal as few as one.
 //! Every transaction of the [`Database`](super::Database) is a *checkpoint*: it takes over the
@@ -7,14 +7,18 @@
 //! A record occupies whole blocks, so that writing it cannot damage an earlier one. Each of its
 //! [sectors](Sector) has a checksum. A disk writes a sector atomically, so a power cut leaves a mix of
 //! old and new sectors, and a wrong checksum always means corruption.
+//!
+//! redb cannot make that distinction for its last commit, and reverts to the one before. Any record of
+//! the next generation proves that the commit was complete, and thereby *seals* it.
 
 use bytes::{Buf, BufMut};
 use redb::StorageBackend;
 use serde::{Deserialize, Serialize};
 
 use super::database::Result;
+use crate::corruption::Corruption;
 use crate::message::{decode, encode, encoded_len};
-use crate::replica::types::Entry;
+use crate::replica::types::{Entry, Vote};
 
 pub(super) const FILE: &str = "store.journal";
 
@@ -33,6 +37,24 @@ pub(super) struct Generation {
     salt: u32,
     /// The number of checkpoints.
     number: u64,
+}
+
+/// The payload of a record, or the combination of several.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Changes {
+    pub(super) vote: Option<Vote>,
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Changes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.vote.is_none() && self.entries.is_empty()
+    }
+
+    fn extend(&mut self, later: Self) {
+        self.vote = later.vote.or(self.vote);
+        self.entries.extend(later.entries);
+    }
 }
 
 /// A piece of a record. It is encoded as a CRC-32 and these fields, all big-endian.
@@ -79,16 +101,19 @@ fn record_sectors(payload_len: usize) -> usize {
     payload_len.div_ceil(DATA_BYTES).max(1).next_multiple_of(BLOCK_SECTORS)
 }
 
-/// Returns the entries of `generation` in the content of a journal.
-fn replay(content: &[u8], generation: Generation) -> Result<Vec<Entry>> {
-    let damaged = |index| format!("{FILE} is corrupt at byte {}", index * SECTOR_BYTES);
-    let mut entries = Vec::new();
+/// Returns the changes of `generation` in the content of a journal.
+fn replay(content: &[u8], generation: Generation) -> Result<Changes> {
+    let damaged = |index| Corruption(format!("{FILE} is corrupt at byte {}", index * SECTOR_BYTES));
+    let mut changes = Changes::default();
     let mut first = 0;
     let mut payload = Vec::new();
     for (index, bytes) in content.chunks_exact(SECTOR_BYTES).enumerate() {
         let sector = Sector::decode(bytes, generation.salt, index).ok_or_else(|| damaged(index))?;
         if sector.generation > generation.number {
-            return Err(format!("it is corrupt: the database is older than {FILE}").into());
+            let why = format!(
+                "it is corrupt: the database is older than {FILE}, so it has lost a commit"
+            );
+            return Err(Corruption(why).into());
         }
         if sector.generation < generation.number {
             continue;
@@ -100,12 +125,12 @@ fn replay(content: &[u8], generation: Generation) -> Result<Vec<Entry>> {
         payload.extend_from_slice(sector.data);
         if payload.len() / DATA_BYTES == record_sectors(sector.len as usize) {
             payload.truncate(sector.len as usize);
-            entries.extend(decode::<Vec<Entry>>(&payload).ok_or_else(|| damaged(first))?);
+            changes.extend(decode(&payload).ok_or_else(|| damaged(first))?);
             payload.clear();
             first = index + 1;
         }
     }
-    Ok(entries)
+    Ok(changes)
 }
 
 #[derive(Debug)]
@@ -114,8 +139,8 @@ pub(super) struct Journal {
     generation: Generation,
     /// The first sector of the next record. A journal that was just opened counts as full.
     end: usize,
-    /// The entries of the current generation.
-    entries: Vec<Entry>,
+    /// The changes of the current generation.
+    changes: Changes,
 }
 
 impl Journal {
@@ -126,12 +151,13 @@ impl Journal {
             let mut first_generation = [0; 8];
             file.read(size_of::<u32>() as u64, &mut first_generation)?;
             if first_generation != [0; 8] {
-                return Err(format!("it is corrupt: the database of {FILE} is missing").into());
+                let why = format!("it is corrupt: the database of {FILE} is missing");
+                return Err(Corruption(why).into());
             }
         }
         file.set_len(FILE_BYTES as u64)?;
         let generation = Generation { salt, number: 0 };
-        let mut journal = Self { file, generation, end: 0, entries: Vec::new() };
+        let mut journal = Self { file, generation, end: 0, changes: Changes::default() };
         while journal.end < FILE_SECTORS {
             journal.write_record(&[])?;
         }
@@ -144,16 +170,16 @@ impl Journal {
         let len = file.len()?;
         if len != FILE_BYTES as u64 {
             let why = format!("{FILE} is missing or corrupt: it has {len} of {FILE_BYTES} bytes");
-            return Err(why.into());
+            return Err(Corruption(why).into());
         }
         let mut content = vec![0; FILE_BYTES];
         file.read(0, &mut content)?;
-        let entries = replay(&content, generation)?;
-        Ok(Self { file, generation, end: FILE_SECTORS, entries })
+        let changes = replay(&content, generation)?;
+        Ok(Self { file, generation, end: FILE_SECTORS, changes })
     }
 
-    pub(super) fn entries(&self) -> &[Entry] {
-        &self.entries
+    pub(super) fn changes(&self) -> &Changes {
+        &self.changes
     }
 
     fn write_record(&mut self, payload: &[u8]) -> Result<()> {
@@ -174,15 +200,20 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes `entries` as one record and syncs it. Returns false if they do not fit.
-    pub(super) fn try_append(&mut self, entries: Vec<Entry>) -> Result<bool> {
-        if self.end + record_sectors(encoded_len(&entries)) > FILE_SECTORS {
+    /// Writes `changes` as one record and syncs it. Returns false if they do not fit.
+    pub(super) fn try_append(&mut self, changes: Changes) -> Result<bool> {
+        if self.end + record_sectors(encoded_len(&changes)) > FILE_SECTORS {
             return Ok(false);
         }
-        self.write_record(&encode(&entries))?;
+        self.write_record(&encode(&changes))?;
         self.file.sync_data()?;
-        self.entries.extend(entries);
+        self.changes.extend(changes);
         Ok(true)
+    }
+
+    /// Seals the checkpoint that has just emptied the journal.
+    pub(super) fn seal(&mut self) -> Result<()> {
+        self.try_append(Changes::default()).map(drop)
     }
 
     /// Returns the generation that the next checkpoint must store.
@@ -194,7 +225,7 @@ impl Journal {
     pub(super) fn restart(&mut self) {
         self.generation = self.next_generation();
         self.end = 0;
-        self.entries.clear();
+        self.changes = Changes::default();
     }
 }
 
@@ -212,7 +243,8 @@ mod tests {
         [1..5, 5..8].map(|indices| {
             journal.restart();
             for index in indices {
-                assert!(journal.try_append(vec![entry(index, 1_000)]).unwrap());
+                let changes = Changes { vote: None, entries: vec![entry(index, 1_000)] };
+                assert!(journal.try_append(changes).unwrap());
             }
             let mut content = vec![0; 4 * BLOCK_SECTORS * SECTOR_BYTES];
             journal.file.read(0, &mut content).unwrap();
@@ -223,7 +255,7 @@ mod tests {
     #[test]
     fn only_the_current_generation_is_replayed() {
         let [_, content] = contents();
-        assert_eq!(indices(&replay(&content, SECOND).unwrap()), [5, 6, 7]);
+        assert_eq!(indices(&replay(&content, SECOND).unwrap().entries), [5, 6, 7]);
         assert!(replay(&content, Generation { number: 3, ..SECOND }).unwrap().is_empty());
         let error = replay(&content, Generation { number: 1, ..SECOND }).unwrap_err().to_string();
         assert!(error.contains("the database is older"), "{error}");
@@ -236,7 +268,7 @@ mod tests {
             let range = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
             let mut torn = new.clone();
             torn[range.clone()].copy_from_slice(&old[range]);
-            let replayed = replay(&torn, SECOND).ok().map(|entries| indices(&entries));
+            let replayed = replay(&torn, SECOND).ok().map(|changes| indices(&changes.entries));
             assert_eq!(replayed, (sector >= 2 * BLOCK_SECTORS).then(|| vec![5, 6]), "{sector}");
         }
     }

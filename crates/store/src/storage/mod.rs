@@ -3,11 +3,13 @@
 
 mod database;
 mod journal;
+mod quarantine;
 #[cfg(feature = "testing")]
 mod simulated;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod verified;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -17,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use self::database::Database;
+pub(crate) use self::quarantine::quarantine;
 #[cfg(feature = "testing")]
 pub use self::simulated::SimulatedDisk;
 pub(crate) use self::timer::SyncTimer;
 use crate::Medium;
+use crate::corruption::Corruption;
 use crate::message::Identity;
 use crate::replica::types::{Entry, LogId, NodeId, SnapshotMeta, Vote};
 use crate::state::{Snapshot, State};
@@ -73,7 +77,7 @@ type Job = (Vec<Write>, oneshot::Sender<()>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storage {
     jobs: Option<mpsc::UnboundedSender<Job>>,
-    failure: Arc<OnceLock<String>>,
+    failure: Arc<OnceLock<io::Error>>,
 }
 
 impl Storage {
@@ -93,7 +97,7 @@ impl Storage {
                         let _ = sender.send(Ok(stored));
                         write_blocking(database, jobs, &failure, &timer);
                     }
-                    Err(why) => drop(sender.send(Err(io::Error::other(why)))),
+                    Err(why) => drop(sender.send(Err(why))),
                 };
                 let thread = std::thread::Builder::new().name("rgroups disk".into()).spawn(work);
                 thread.map_err(|error| {
@@ -106,7 +110,7 @@ impl Storage {
             #[cfg(feature = "testing")]
             Medium::Simulated(disk) => {
                 disk.responsive().await;
-                let (database, stored) = disk.open().map_err(io::Error::other)?;
+                let (database, stored) = disk.open()?;
                 crate::runtime::spawn(disk.clone().write(database, jobs, failure, timer));
                 Ok((storage, stored))
             }
@@ -115,7 +119,7 @@ impl Storage {
 
     /// Returns why a write has failed.
     pub(crate) fn failure(&self) -> Option<io::Error> {
-        self.failure.get().map(|why| io::Error::other(why.as_str()))
+        self.failure.get().map(duplicate)
     }
 
     pub(crate) fn is_durable(&self) -> bool {
@@ -132,10 +136,16 @@ impl Storage {
         }
         let failure = Arc::clone(&self.failure);
         async move {
-            let why = || failure.get().map_or("the storage is closed", String::as_str).to_owned();
-            result.await.map_err(|_| io::Error::other(why()))
+            result.await.map_err(|_| match failure.get() {
+                Some(error) => duplicate(error),
+                None => io::Error::other("the storage is closed"),
+            })
         }
     }
+}
+
+fn duplicate(error: &io::Error) -> io::Error {
+    Corruption::rephrase(error, error.to_string())
 }
 
 fn is_close((writes, _): &Job) -> bool {
@@ -149,7 +159,7 @@ fn acknowledge(batch: &mut Vec<Job>) {
 fn write_blocking(
     mut database: Database,
     mut jobs: mpsc::UnboundedReceiver<Job>,
-    failure: &OnceLock<String>,
+    failure: &OnceLock<io::Error>,
     timer: &SyncTimer,
 ) {
     let mut batch = Vec::new();

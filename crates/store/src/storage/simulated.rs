@@ -1,6 +1,9 @@
 //! A disk for simulated hosts, on which redb and the journal run unchanged.
 
+use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -9,8 +12,8 @@ use rand::{RngExt, SeedableRng};
 use redb::{BackendError, StorageBackend};
 use tokio::sync::mpsc;
 
-use super::database::{Database, builder};
-use super::{Job, MAX_BATCH, Stored, SyncTimer, acknowledge, is_close};
+use super::database::{Database, attempt, open_redb};
+use super::{Job, MAX_BATCH, Stored, SyncTimer, acknowledge, is_close, quarantine};
 use crate::{lock, runtime};
 
 /// The unit in which writes are atomic, in bytes.
@@ -19,12 +22,17 @@ const SECTOR: usize = 512;
 const MAX_SYNC_MS: u64 = 8;
 /// The interval at which a hung operation checks whether it can continue.
 const HANG_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of writes to a file that count as recent.
+const RECENT_WRITES: usize = 32;
 
 /// One data directory on a simulated disk. Clones refer to the same directory.
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedDisk {
     database: Arc<Mutex<Inode>>,
     journal: Arc<Mutex<Inode>>,
+    /// The number of requested syncs, which orders those of different files.
+    syncs: Arc<AtomicU64>,
+    is_quarantined: Arc<AtomicBool>,
     latency: Arc<Mutex<Latency>>,
 }
 
@@ -42,8 +50,12 @@ struct Inode {
     cached: Vec<u8>,
     /// What survives a power cut.
     durable: Vec<u8>,
-    /// The changes that `durable` lacks, in groups that a sync separates.
-    pending: Vec<Vec<Change>>,
+    /// The number and the changes of each sync that has not completed.
+    syncing: VecDeque<(u64, Vec<Change>)>,
+    /// The changes since the last sync was requested.
+    unsynced: Vec<Change>,
+    /// The bytes of the latest writes, newest first.
+    recent: VecDeque<Range<usize>>,
     /// Increases with each power cut, which invalidates the open file.
     boot: u64,
     is_open: bool,
@@ -73,17 +85,24 @@ impl Change {
 }
 
 impl Inode {
-    fn persist(&mut self, groups: usize) {
-        for change in self.pending.drain(..groups).flatten() {
+    /// Completes the syncs whose numbers are below `end`.
+    fn persist(&mut self, end: u64) {
+        let count = self.syncing.partition_point(|(number, _)| *number < end);
+        for change in self.syncing.drain(..count).flat_map(|(_, changes)| changes) {
             change.apply(&mut self.durable, || true);
         }
     }
 
-    fn cut_power(&mut self, rng: &mut SmallRng) {
-        self.persist(rng.random_range(0..self.pending.len().max(1)));
+    /// Cuts the power during the sync with the number `interrupted`.
+    fn cut_power(&mut self, interrupted: u64, rng: &mut SmallRng) {
+        self.persist(interrupted);
         let survival = [0.0, 0.5, 0.95, 1.0][rng.random_range(0..4usize)];
-        for change in std::mem::take(&mut self.pending).into_iter().take(1).flatten() {
-            change.apply(&mut self.durable, || rng.random_bool(survival));
+        if let Some((number, changes)) = std::mem::take(&mut self.syncing).pop_front()
+            && number == interrupted
+        {
+            for change in changes {
+                change.apply(&mut self.durable, || rng.random_bool(survival));
+            }
         }
         self.cached.clone_from(&self.durable);
         self.boot += 1;
@@ -92,7 +111,34 @@ impl Inode {
 
     fn complete_syncs(&mut self) {
         if !self.ignores_syncs {
-            self.persist(self.pending.len().saturating_sub(1));
+            self.persist(u64::MAX);
+        }
+    }
+
+    fn request_sync(&mut self, number: u64) {
+        self.syncing.push_back((number, std::mem::take(&mut self.unsynced)));
+    }
+
+    /// Returns the offset of a random byte, which is usually part of a recent write.
+    fn choose_byte(&self, rng: &mut SmallRng) -> Option<usize> {
+        let oldest = rng.random_range(0..self.recent.len().max(1));
+        let range = match self.recent.get(rng.random_range(0..=oldest)) {
+            Some(range) if range.end <= self.cached.len() && rng.random_bool(0.8) => range.clone(),
+            _ => 0..self.cached.len(),
+        };
+        if range.is_empty() {
+            return None;
+        }
+        // A page has its structure at the start, and often only padding at the end.
+        let len = range.len().min([64, SECTOR, usize::MAX][rng.random_range(0..3usize)]);
+        Some(range.start + rng.random_range(0..len))
+    }
+
+    fn flip(&mut self, offset: usize, bit: u8) {
+        for image in [&mut self.cached, &mut self.durable] {
+            if let Some(byte) = image.get_mut(offset) {
+                *byte ^= 1 << bit;
+            }
         }
     }
 }
@@ -116,7 +162,29 @@ impl SimulatedDisk {
     /// Cuts the power. Of the writes whose sync has not completed, a random part survives.
     pub fn cut_power(&self, seed: u64) {
         let mut rng = SmallRng::seed_from_u64(seed);
-        self.inodes().for_each(|mut inode| inode.cut_power(&mut rng));
+        let last = self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.inodes().for_each(|mut inode| inode.request_sync(last));
+        let first = self.inodes().filter_map(|inode| Some(inode.syncing.front()?.0)).min();
+        let interrupted = rng.random_range(first.unwrap_or(last)..=last);
+        self.inodes().for_each(|mut inode| inode.cut_power(interrupted, &mut rng));
+    }
+
+    /// Flips one random bit of a file, usually in a recent write.
+    pub fn flip_bit(&self, seed: u64) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut inode = lock(if rng.random_bool(0.7) { &self.database } else { &self.journal });
+        if let Some(offset) = inode.choose_byte(&mut rng) {
+            inode.flip(offset, rng.random_range(0..8));
+        }
+    }
+
+    /// Flips a bit in each byte of the database whose offset `choose` returns for its content.
+    #[cfg(test)]
+    pub(crate) fn flip_database_bits(&self, bit: u8, choose: impl FnOnce(&[u8]) -> Vec<usize>) {
+        let mut inode = lock(&self.database);
+        for offset in choose(&inode.cached) {
+            inode.flip(offset, bit);
+        }
     }
 
     /// Makes writes fail as on a full disk, or succeed again.
@@ -146,13 +214,20 @@ impl SimulatedDisk {
         }
     }
 
-    pub(super) fn open(&self) -> Result<(Database, Stored), String> {
-        let fail = |why: &dyn std::fmt::Display| format!("cannot use the simulated disk: {why}");
-        let open = |inode| File::open(inode).ok_or_else(|| fail(&"it is locked by another member"));
-        let file = open(&self.database)?;
-        let journal = Box::new(open(&self.journal)?);
-        let redb = builder().create_with_backend(file).map_err(|error| fail(&error))?;
-        let opened = Database::load(redb, journal, 0, None).map_err(|error| fail(&error))?;
+    pub(super) fn quarantine(&self) {
+        self.is_quarantined.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn open(&self) -> io::Result<(Database, Stored)> {
+        const LOCKED: &str = "it is locked by another member";
+        let opened = attempt("use", None, || {
+            if self.is_quarantined.load(Ordering::Relaxed) {
+                return Err(quarantine::refusal().into());
+            }
+            let file = File::open(&self.database, &self.syncs).ok_or(LOCKED)?;
+            let journal = File::open(&self.journal, &self.syncs).ok_or(LOCKED)?;
+            Database::load(open_redb(file)?.ok_or(LOCKED)?, Box::new(journal), 0, None)
+        })?;
         self.complete_syncs();
         Ok(opened)
     }
@@ -162,7 +237,7 @@ impl SimulatedDisk {
         self,
         mut database: Database,
         mut jobs: mpsc::UnboundedReceiver<Job>,
-        failure: Arc<OnceLock<String>>,
+        failure: Arc<OnceLock<io::Error>>,
         timer: SyncTimer,
     ) {
         let mut batch = Vec::new();
@@ -190,16 +265,17 @@ impl SimulatedDisk {
 struct File {
     inode: Arc<Mutex<Inode>>,
     boot: u64,
+    syncs: Arc<AtomicU64>,
 }
 
 impl File {
     /// Returns `None` if the file is open already.
-    fn open(inode: &Arc<Mutex<Inode>>) -> Option<Self> {
+    fn open(inode: &Arc<Mutex<Inode>>, syncs: &Arc<AtomicU64>) -> Option<Self> {
         let mut state = lock(inode);
         if std::mem::replace(&mut state.is_open, true) {
             return None;
         }
-        Some(Self { inode: Arc::clone(inode), boot: state.boot })
+        Some(Self { inode: Arc::clone(inode), boot: state.boot, syncs: Arc::clone(syncs) })
     }
 
     fn inode(&self) -> io::Result<MutexGuard<'_, Inode>> {
@@ -213,10 +289,11 @@ impl File {
             return Err(io::ErrorKind::StorageFull.into());
         }
         change.apply(&mut inode.cached, || true);
-        match inode.pending.last_mut() {
-            Some(group) => group.push(change),
-            None => inode.pending.push(vec![change]),
+        if let Change::Write(offset, bytes) = &change {
+            inode.recent.push_front(*offset..offset + bytes.len());
+            inode.recent.truncate(RECENT_WRITES);
         }
+        inode.unsynced.push(change);
         Ok(())
     }
 }
@@ -246,7 +323,7 @@ impl StorageBackend for File {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.inode()?.pending.push(Vec::new());
+        self.inode()?.request_sync(self.syncs.fetch_add(1, Ordering::Relaxed));
         Ok(())
     }
 

@@ -297,6 +297,13 @@ impl store::Host for StoreHost {
             Notice::StorageFailed(why) => log!(error, shared, code = "RG0929";
                 "this member no longer keeps a copy of the store: {why}"
             ),
+            Notice::Corrupt(why) => log!(error, shared, code = "RG0960";
+                "this member's copy of the store is corrupt, and is no longer used: {why}"
+            ),
+            Notice::Disputed(why) => log!(error, shared, code = "RG0961";
+                "this member's copy of the store may be corrupt: {why}, and no majority of the \
+                 voters agrees with either"
+            ),
             Notice::HandoverIncomplete => log!(warn, shared, code = "RG0921";
                 "this voter stops before its handover is complete, so the store may lose its \
                  majority; allow more time for the shutdown, or stop one voter at a time"
@@ -360,6 +367,9 @@ impl Service for StoreService {
             quota: metrics.quota,
             term: metrics.term,
             log_index: metrics.log_index,
+            verified_index: metrics.verified_index,
+            corrupt_replicas: status.corrupt_replicas.len() as u32,
+            disputed_replicas: status.disputed_replicas.len() as u32,
             pending_requests: metrics.pending_requests,
             locks_held: metrics.locks_held,
             locks_lost: metrics.locks_lost,

@@ -35,6 +35,10 @@ pub struct StoreStatus {
     pub founders: Vec<String>,
     /// The names of the reachable replicas whose storage has failed.
     pub failed_replicas: Vec<String>,
+    /// The names of the failed replicas whose copies are damaged. They need empty data directories.
+    pub corrupt_replicas: Vec<String>,
+    /// The names of the replicas whose states differ, while no majority shows which one is damaged.
+    pub disputed_replicas: Vec<String>,
     /// The part of this member.
     pub role: StoreRole,
     /// Identifies this member's latest session. When it changes, the member has lost its locks and its
@@ -97,6 +101,8 @@ impl StoreStatus {
             target_voters: status.target_voters,
             founders: status.founders,
             failed_replicas: status.failed_replicas,
+            corrupt_replicas: status.corrupt_replicas,
+            disputed_replicas: status.disputed_replicas,
             role: status.role,
             session: status.session,
             state_losses: status.state_losses,
@@ -112,10 +118,8 @@ impl StoreStatus {
         let voters = self.voters.iter().filter(|voter| voter.is_reachable == is_reachable);
         voters.map(|voter| printable(&voter.name)).collect::<Vec<_>>().join(", ")
     }
-}
 
-impl fmt::Display for StoreStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt_availability(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (reachable, missing) = (self.names(true), self.names(false));
         let (count, target) = (self.reachable_voters(), self.target_voters);
         match self.availability {
@@ -162,6 +166,21 @@ impl fmt::Display for StoreStatus {
                 if count < target { f.write_str("; start another replica") } else { Ok(()) }
             }
         }
+    }
+}
+
+impl fmt::Display for StoreStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.fmt_availability(f)?;
+        if !self.corrupt_replicas.is_empty() {
+            let names = printable(&self.corrupt_replicas.join(", "));
+            write!(f, "; the copy of {names} is corrupt, and must be replaced (RG0960)")?;
+        }
+        if !self.disputed_replicas.is_empty() {
+            let names = printable(&self.disputed_replicas.join(", "));
+            write!(f, "; the copies of {names} differ, and no majority decides (RG0961)")?;
+        }
+        Ok(())
     }
 }
 

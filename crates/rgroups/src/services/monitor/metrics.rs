@@ -140,6 +140,15 @@ fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result
     scrape.gauge("store_quota_bytes", "Maximum size of the store.", store.quota as f64)?;
     scrape.gauge("store_term", "Raft term.", store.term as f64)?;
     scrape.gauge("store_log_index", "Last entry of the leader's log.", store.log_index as f64)?;
+    let help = "Last entry at which this replica's state equalled the majority's.";
+    scrape.gauge("store_verified_index", help, store.verified_index as f64)?;
+    scrape.gauge(
+        "store_corrupt_replicas",
+        "Replicas with a damaged copy.",
+        store.corrupt_replicas,
+    )?;
+    let help = "Replicas whose states differ without a majority.";
+    scrape.gauge("store_disputed_replicas", help, store.disputed_replicas)?;
     let pending = store.pending_requests as f64;
     scrape.gauge("store_pending_requests", "Operations without a result.", pending)?;
     scrape.gauge("store_locks_held", "Locks that this member holds.", store.locks_held as f64)?;

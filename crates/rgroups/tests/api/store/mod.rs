@@ -1,5 +1,6 @@
 //! The store: founding, the management of voters, faults, recovery, data directories and maps.
 
+mod corruption;
 mod directories;
 mod faults;
 mod founding;

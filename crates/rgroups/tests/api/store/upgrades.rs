@@ -14,6 +14,8 @@ use std::time::Duration;
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const FILES: [&str; 3] = ["store.redb", "store.journal", "store.backup"];
+/// The sample from before the first release, whose log entries have no checksums.
+const UNRELEASED: &str = "unreleased";
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Writes one entry to each place that can hold it, and copies the files as a crash leaves them.
@@ -52,13 +54,18 @@ async fn check_entries(channel: &Channel) -> Result {
     Ok(())
 }
 
-async fn check(sample: &Path) -> Result {
-    let directory = Directory::new("upgraded");
+fn unpack(sample: &Path, name: &str) -> Result<Directory> {
+    let directory = Directory::new(name);
     for file in FILES {
         let compressed = fs::read(sample.join(format!("{file}.zz")))?;
         let content = decompress_to_vec_zlib(&compressed).map_err(|error| error.to_string())?;
         fs::write(directory.0.join(file), content)?;
     }
+    Ok(directory)
+}
+
+async fn check(sample: &Path) -> Result {
+    let directory = unpack(sample, "upgraded")?;
     let channel = open(&directory.0, "sample").await?;
     check_entries(&channel).await?;
     assert_eq!(channel.counter("orders").add_and_get(1).await?, 43);
@@ -66,7 +73,10 @@ async fn check(sample: &Path) -> Result {
     let new_token = channel.lock("other").lock().await?.token();
     assert!(old_token.is_some_and(|old| old < new_token), "{old_token:?}, then {new_token}");
     channel.close().await?;
+    check_backup(&directory).await
+}
 
+async fn check_backup(directory: &Directory) -> Result {
     let channel = open(&directory.0.join("restored"), "sample").await?;
     channel.restore_store(&mut fs::File::open(directory.0.join("store.backup"))?, true).await?;
     check_entries(&channel).await?;
@@ -84,7 +94,19 @@ async fn samples_of_all_versions_are_readable() -> Result {
     }
     for entry in fs::read_dir(samples)? {
         let sample = entry?.path();
+        if sample.ends_with(UNRELEASED) {
+            continue;
+        }
         check(&sample).await.map_err(|error| format!("{}: {error}", sample.display()))?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn unreleased_directory_is_refused_but_its_backup_is_readable() -> Result {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples").join(UNRELEASED);
+    let directory = unpack(&sample, UNRELEASED)?;
+    let error = open(&directory.0, "sample").await.expect_err("the directory is refused");
+    assert!(error.to_string().contains("unreleased version"), "{error}");
+    check_backup(&directory).await
 }

@@ -1,6 +1,9 @@
 //! The journal and the database together, under power cuts.
 
+mod flips;
+
 use openraft::EntryPayload;
+use openraft::entry::RaftEntry as _;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -9,7 +12,7 @@ use crate::replica::types::{Entry, LogId, Payload, Vote};
 
 pub(super) fn entry(index: u64, bytes: usize) -> Entry {
     let payload = EntryPayload::Normal(Payload(vec![index as u8; bytes].into()));
-    Entry { log_id: LogId::new(Vote::new(1, 1).leader_id, index), payload }
+    Entry::new(LogId::new(Vote::new(1, 1).leader_id, index), payload)
 }
 
 pub(super) fn indices(entries: &[Entry]) -> Vec<u64> {
