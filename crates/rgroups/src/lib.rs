@@ -121,8 +121,9 @@ pub use rgroups_core::types::metadata::MetadataError;
 pub use services::coordination::{
     Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, JobFailure, Leader,
     Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent,
-    MapReplica, Semaphore, StoreCopy, StoreId, StoreRole, StoreStatus, StoreStatuses, Versioned,
-    Voter,
+    MapReplica, Page, PageCursor, Semaphore, StoreBackup, StoreCopy, StoreId, StoreObject,
+    StoreObjectKind, StoreObjectState, StoreObjects, StoreRole, StoreStatus, StoreStatuses,
+    Transaction, TransactionOutcome, Versioned, Voter,
 };
 #[cfg(feature = "jgroups-objects")]
 pub use services::jgroups;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use rgroups_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
-use crate::Status;
 use crate::state::Expiry;
+use crate::{Object, ObjectKind, Page, PageRequest, Status, Transaction};
 
 /// Maximum encoded size of one operation, including names, keys and values, in bytes.
 pub const MAX_OPERATION_BYTES: usize = 1_000_000;
@@ -72,7 +72,7 @@ pub enum Lifetime {
 }
 
 /// The condition of a map write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
     /// No condition.
     Any,
@@ -82,6 +82,8 @@ pub enum Expected {
     Present,
     /// The entry must have this version.
     Version(u64),
+    /// The entry must have this encoded value.
+    Value(Bytes),
 }
 
 /// An action on a counter.
@@ -102,6 +104,9 @@ pub enum CounterAction {
     },
     /// Deletes the counter.
     Delete,
+    /// Creates the counter unless it exists, even if an earlier store may have had it. Returns the
+    /// value.
+    Create,
 }
 
 /// An operation on a map.
@@ -153,6 +158,15 @@ pub enum Execute {
     LockStatus(LockName),
     /// Changes the number of voters that the leader maintains. Yields [`Outcome::Done`].
     SetVoters(u32),
+    /// Yields [`Outcome::Committed`] or [`Outcome::ComparisonFailed`].
+    Transaction(Transaction),
+    /// Lists the entries of the map with this name. Yields [`Outcome::Entries`].
+    ListEntries(String, PageRequest),
+    /// Yields [`Outcome::Objects`].
+    ListObjects(ObjectKind, PageRequest),
+    /// Lets the counters that a restored or recovered store lacks start from their initial values.
+    /// Yields [`Outcome::Done`].
+    AllowNewCounters,
 }
 
 /// The result of an [`Execute`].
@@ -173,6 +187,19 @@ pub enum Outcome {
     Count(u64),
     /// The state of a lock.
     Lock(LockStatus),
+    /// The transaction was applied at this revision.
+    Committed(u64),
+    /// The transaction had no effect.
+    ComparisonFailed {
+        /// The position of the first comparison that did not hold.
+        index: u32,
+        /// The version of its entry; `None` if the key was absent.
+        version: Option<u64>,
+    },
+    /// Map entries with their keys.
+    Entries(Page<(Bytes, Record)>),
+    /// Objects with their names.
+    Objects(Page<(String, Object)>),
 }
 
 /// Acquires a lock or permit, and yields its fencing token.

@@ -14,6 +14,7 @@
 
 mod admin;
 mod api;
+mod backup;
 mod checksum;
 mod client;
 mod config;
@@ -22,6 +23,7 @@ mod corruption;
 mod engine;
 mod handle;
 mod host;
+mod listing;
 mod message;
 mod network;
 mod replica;
@@ -29,6 +31,7 @@ mod runtime;
 mod state;
 mod status;
 mod storage;
+mod transaction;
 
 pub use self::admin::{AdminError, CopyReport};
 pub use self::api::{
@@ -36,14 +39,17 @@ pub use self::api::{
     LockHolder, LockKind, LockLoss, LockName, LockStatus, MAX_OPERATION_BYTES, MAX_REQUESTS,
     MapAction, Outcome, Record, Rejection, Update, Watch, WatchId,
 };
+pub use self::backup::Backup;
 pub use self::config::{Config, Founders, MAX_VOTERS, Medium, ReplicaConfig};
 pub use self::handle::Store;
 pub use self::host::{CheckScope, Datagram, Host, Notice, ViewMember};
+pub use self::listing::{Object, ObjectKind, Page, PageRequest};
 pub use self::message::fuzz;
 pub use self::network::fuzz_network;
 pub use self::status::{Availability, Metrics, Role, Status, StoreId, Voter};
 #[cfg(feature = "testing")]
 pub use self::storage::SimulatedDisk;
+pub use self::transaction::{Comparison, EntryWrite, Transaction};
 
 /// A point on the member's monotonic clock; see [`Host::now`].
 type Time = std::time::Duration;

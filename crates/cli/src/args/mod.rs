@@ -22,7 +22,7 @@ pub(crate) use objects::{
 pub(crate) use observe::{LeaderArgs, ObserveArgs, StatusArgs, ViewArgs};
 pub(crate) use stack::{ConfigAction, ConfigArgs, StackFormat};
 pub use stack::{StackArgs, ip};
-pub(crate) use store::{NodeArgs, StoreAction, StoreArgs, StoreClusterArgs};
+pub(crate) use store::{ListedKind, NodeArgs, StoreAction, StoreArgs, StoreClusterArgs};
 pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -152,7 +152,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups evict demo B --reason "stuck consumer"
     Evict(EvictArgs),
-    /// Show, back up, restore or recover the store, or set its voters.
+    /// Show, list, back up, restore or recover the store, or set its voters.
     ///
     /// Example: rgroups store status demo
     Store(StoreArgs),

@@ -133,7 +133,10 @@ impl Cli {
                 | StoreAction::Voters { shared, .. }
                 | StoreAction::Backup { shared, .. }
                 | StoreAction::Restore { shared, .. }
+                | StoreAction::List { shared, .. }
+                | StoreAction::AllowNewCounters(shared)
                 | StoreAction::Recover { shared, .. } => shared.join.connection.stack = stack,
+                StoreAction::Inspect { .. } => {}
             },
             Command::Status(a) => a.observe.connection.stack = stack,
             Command::Evict(a) => a.join.connection.stack = stack,

@@ -3,7 +3,7 @@
 use super::objects::LeaseArgs;
 use super::{HttpArgs, JoinArgs, duration};
 use clap::builder::RangedI64ValueParser;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -69,9 +69,25 @@ pub(crate) enum StoreAction {
     ///
     /// Example: rgroups store status demo
     Status(StoreClusterArgs),
+    /// List the maps, counters, locks, semaphores and elections.
+    ///
+    /// A map is listed while it has entries, and a lock while it has a holder or a waiter.
+    ///
+    /// Example: rgroups store list demo counters
+    List {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// Kinds of objects to list (default: all).
+        #[arg(value_enum, value_name = "KIND")]
+        kinds: Vec<ListedKind>,
+        /// List only the names that start with this text.
+        #[arg(long, value_name = "TEXT")]
+        prefix: Option<String>,
+    },
     /// Change the number of voters that the store maintains.
     ///
-    /// The leader then promotes standbys or demotes voters in the background.
+    /// The leader then promotes standbys or demotes voters in the background. To scale down, run
+    /// this command before you stop any node.
     ///
     /// Example: rgroups store voters demo 5
     Voters {
@@ -81,19 +97,35 @@ pub(crate) enum StoreAction {
         #[arg(value_name = "N", value_parser = voter_count())]
         count: u32,
     },
-    /// Write a copy of the store to a file.
+    /// Write a copy of the store to a file or to standard output.
     ///
-    /// This also works without a majority, but the copy may then lack acknowledged writes.
+    /// Exit code 6: no majority of the voters confirms that the copy is up to date.
     ///
     /// Example: rgroups store backup demo demo.backup
     Backup {
         #[command(flatten)]
         shared: StoreClusterArgs,
-        /// Output file. It is created with mode 0600, or replaced, once the copy is complete.
+        /// Output file, or `-` for standard output. A file is created with mode 0600, or replaced,
+        /// once the copy is complete.
         file: PathBuf,
         /// Fetch the copy that this member kept when another store replaced its own.
         #[arg(long, value_name = "MEMBER")]
         retired: Option<String>,
+        /// Do not require a majority. The copy may lack acknowledged writes.
+        #[arg(long)]
+        allow_stale: bool,
+    },
+    /// Verify a backup and show its content, without a cluster.
+    ///
+    /// Exit code 1: the backup is damaged, truncated or unreadable.
+    ///
+    /// Example: rgroups store inspect demo.backup --list
+    Inspect {
+        /// A backup file, or `-` for standard input.
+        file: PathBuf,
+        /// Also list each map and counter.
+        #[arg(long)]
+        list: bool,
     },
     /// Create a new store from a backup, on the running nodes.
     ///
@@ -103,7 +135,7 @@ pub(crate) enum StoreAction {
     Restore {
         #[command(flatten)]
         shared: StoreClusterArgs,
-        /// A file that `store backup` has written.
+        /// A file that `store backup` has written, or `-` for standard input.
         file: PathBuf,
         /// Replace a store that has data. Its writes since the backup are lost.
         #[arg(long)]
@@ -123,6 +155,23 @@ pub(crate) enum StoreAction {
         #[arg(long)]
         allow_empty: bool,
     },
+    /// Create counters on first use again, after a restore or a recovery.
+    ///
+    /// Until then, a counter that the store lacks is refused, because it may have been lost. First
+    /// set each counter that was in use and that `store list` does not show.
+    ///
+    /// Example: rgroups store allow-new-counters demo
+    AllowNewCounters(StoreClusterArgs),
+}
+
+/// A kind of object that `store list` shows.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum ListedKind {
+    Maps,
+    Counters,
+    Locks,
+    Semaphores,
+    Elections,
 }
 
 /// Options for joining the cluster that hosts the store.

@@ -1,6 +1,8 @@
-//! `store`: shows, resizes, backs up, restores and recovers the store of a cluster.
+//! `store`: shows, lists, resizes, backs up, restores and recovers the store of a cluster.
 
+mod backup_file;
 mod copy;
+mod list;
 
 use crate::args::{StoreAction, StoreArgs, StoreClusterArgs};
 use crate::failure::Failure;
@@ -34,8 +36,24 @@ pub(crate) async fn run(a: &StoreArgs, json: bool) -> Result<u8, Failure> {
             })
             .await
         }
-        StoreAction::Backup { shared, file, retired } => {
-            copy::backup(shared, file, retired.as_deref(), json).await
+        StoreAction::List { shared, kinds, prefix } => {
+            list::list(shared, kinds, prefix.as_deref().unwrap_or_default(), json).await
+        }
+        StoreAction::Backup { shared, file, retired, allow_stale } => {
+            copy::backup(shared, file, retired.as_deref(), *allow_stale, json).await
+        }
+        StoreAction::Inspect { file, list } => list::inspect(file, *list, json),
+        StoreAction::AllowNewCounters(shared) => {
+            as_client(shared, async |ch| {
+                ch.allow_new_counters().await?;
+                if json {
+                    output::object("new_counters_allowed", json!({}));
+                } else {
+                    output::line("counters that the store lacks are now created on first use");
+                }
+                Ok(0)
+            })
+            .await
         }
         StoreAction::Restore { shared, file, replace } => {
             copy::restore(shared, file, *replace, json).await

@@ -8,6 +8,7 @@ use std::fs;
 #[cfg(unix)]
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// A temporary directory.
 struct TempDir(PathBuf);
@@ -194,6 +195,91 @@ fn backup_restores_into_a_new_cluster_with_increasing_tokens() {
     assert_eq!(colour(&new), "blue");
     let retired = store(&new, "backup", &[&file, "--retired=N1"]).object("backup");
     assert_eq!(retired["id"], restored["id"]);
+}
+
+#[test]
+fn objects_are_listed_as_text_and_json() {
+    let net = Net::udp(RGROUPS);
+    let _node = node(&net, "N", "1", &[]);
+    put_colour(&net, "blue");
+    assert_eq!(increment(&net), 1);
+    // The listing runs while the lock is held.
+    let mut args = vec!["a\tb", "--", RGROUPS.path, "store", "list", "demo"];
+    args.extend(net.options());
+    let shown = net.start_subcommand(&["lock", "run"], "L", &args).wait(TIMEOUT);
+    assert_eq!(shown.stdout[..2], ["map m: 1 entry", "counter tickets: 1"], "{shown:?}");
+    assert!(shown.stdout[2].starts_with("lock a\\tb: held by L for "), "{shown:?}");
+
+    for filter in ["counters", "--prefix=t"] {
+        let objects = store(&net, "list", &[filter]).objects();
+        let [only] = &objects[..] else { panic!("{objects:?}") };
+        assert!(only["kind"] == "counter" && only["name"] == "tickets" && only["value"] == 1);
+    }
+}
+
+/// Returns a `store` command with JSON output whose file is `-`.
+fn piped(net: &Net, action: &str) -> Command {
+    let mut command = Command::new(RGROUPS.path);
+    command.env_remove("RGROUPS_KEY_FILE");
+    command.args(["--json", "store", action, "demo", "-"]).args(net.options());
+    command
+}
+
+#[test]
+fn backup_passes_through_standard_streams_and_is_inspected_offline() {
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("streams"));
+    let _node = node(&net, "N", "1", &[]);
+    put_colour(&net, "blue");
+    let backup = piped(&net, "backup").output().unwrap();
+    assert!(backup.status.success(), "{backup:?}");
+    put_colour(&net, "red");
+    assert_eq!(increment(&net), 1);
+
+    let file = dir.path("demo.backup");
+    let inspect = |bytes: &[u8]| {
+        fs::write(&file, bytes).unwrap();
+        RGROUPS.run(&["--json", "store", "inspect", &file, "--list"])
+    };
+    let truncated = inspect(&backup.stdout[..backup.stdout.len() - 1]);
+    assert!(truncated.code == Some(1) && error(&truncated).contains("truncated"), "{truncated:?}");
+    let intact = inspect(&backup.stdout);
+    let summary = intact.object("inspect");
+    assert!(summary["maps"] == 1 && summary["entries"] == 1 && summary["counters"] == 0);
+    assert!(String::from_utf8_lossy(&backup.stderr).contains(&summary["id"].to_string()));
+    assert_eq!(intact.object("object")["name"], "m");
+
+    let input = fs::File::open(&file).unwrap();
+    let restore = piped(&net, "restore").arg("--replace").stdin(input).output().unwrap();
+    assert!(restore.status.success(), "{restore:?}");
+    assert_eq!(colour(&net), "blue");
+    assert_fails(&counter(&net, &["add"]), 1, "RG0923", "tickets");
+    assert_eq!(store(&net, "allow-new-counters", &[]).code, Some(0));
+    assert_eq!(increment(&net), 1);
+}
+
+#[test]
+fn timeout_ends_a_restore_whose_input_stalls() {
+    let net = Net::udp(RGROUPS);
+    let _node = node(&net, "N", "1", &[]);
+    let mut restore = net.start_subcommand(&["store", "restore"], "S", &["-", "--timeout=500ms"]);
+    assert!(eventually(TIMEOUT, || !restore.is_running()));
+    assert!(error(&restore.wait(TIMEOUT)).contains("no result within 500ms"));
+}
+
+#[test]
+fn backup_of_a_minority_needs_an_option() {
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("stale"));
+    let [mut first, mut second] = ["N1", "N2"].map(|name| node(&net, name, "2", &[]));
+    put_colour(&net, "blue");
+    await_voters(&mut first, &["N1", "N2"]);
+    second.kill();
+    first.find(TIMEOUT, |v| v["availability"] == "no_quorum");
+    let file = dir.path("demo.backup");
+    let refused = store(&net, "backup", &[&file]);
+    assert_fails(&refused, 6, "RG0921", "N2");
+    assert!(refused.stderr.contains("--allow-stale"), "{refused:?}");
+    assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 0);
+    assert_eq!(store(&net, "backup", &[&file, "--allow-stale"]).code, Some(0));
 }
 
 #[test]

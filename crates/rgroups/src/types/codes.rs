@@ -802,8 +802,8 @@ pub const ALL: &[Code] = &[
         "RG0923",
         None,
         "the store was replaced, so acknowledged updates may have been lost",
-        "set each counter to a value that is safe to continue from, and rebuild the maps if \
-         necessary",
+        "set each counter to a value that is safe to continue from, also those that `rgroups store \
+         list` lacks, then run `rgroups store allow-new-counters`; rebuild the maps if necessary",
     ),
     code(
         "RG0924",
@@ -860,6 +860,12 @@ pub const ALL: &[Code] = &[
          damaged",
         "start the missing voters, which decide; if they are lost, restart the named replicas one \
          at a time, so that they read their data directories again",
+    ),
+    code(
+        "RG0970",
+        None,
+        "a transaction or a listing has an invalid argument",
+        "create a transaction and its maps from the same channel, and list at least one item per page",
     ),
     code(
         "RG1001",

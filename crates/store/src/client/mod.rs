@@ -21,7 +21,7 @@ pub(crate) use self::status::StatusTracker;
 use self::watches::{Sink, Watches};
 use crate::context::Context;
 use crate::message::{Lane, Message, ToClient, ToLeader, encoded_len};
-use crate::state::{Operation, RequestId, SessionId};
+use crate::state::{LISTING_PAGE_BYTES, Operation, RequestId, SessionId};
 use crate::{
     Acquire, CounterAction, Execute, Failure, Hold, MAX_OPERATION_BYTES, MAX_REQUESTS, Metrics,
     Outcome, Rejection, StoreId, Time, Watch, WatchId,
@@ -233,7 +233,11 @@ impl Client {
     fn enqueue(&mut self, op: Operation, caller: Option<Caller<Outcome>>) {
         self.expire_at(caller.as_ref().and_then(|caller| caller.deadline));
         self.last_id += 1;
-        let size = encoded_len(&op) + REQUEST_OVERHEAD;
+        let mut size = encoded_len(&op) + REQUEST_OVERHEAD;
+        if op.is_listing() {
+            // The window also bounds the pages that the leader queues for this member.
+            size += LISTING_PAGE_BYTES;
+        }
         self.requests.insert(self.last_id, Request { op, size, caller, sent_to: None });
     }
 
@@ -291,7 +295,11 @@ impl Client {
             (Operation::Execute(Execute::Counter { name, action, .. }), Ok(_)) => {
                 match action {
                     CounterAction::Delete => self.counters.remove(&name),
-                    CounterAction::Get if self.counters.contains_key(&name) => None,
+                    CounterAction::Get | CounterAction::Create
+                        if self.counters.contains_key(&name) =>
+                    {
+                        None
+                    }
                     _ => self.counters.insert(name, false),
                 };
             }

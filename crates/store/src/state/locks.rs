@@ -126,6 +126,11 @@ impl Locks {
         self.table.get(name)?.holders.first().map(|(token, (session, _))| (*session, *token))
     }
 
+    /// Returns the locks from `start` on, each with its number of permits.
+    pub(super) fn starting_at(&self, start: LockName) -> impl Iterator<Item = (&LockName, u32)> {
+        self.table.range(start..).map(|(name, lock)| (name, lock.permits))
+    }
+
     pub(crate) fn status(
         &self,
         name: &LockName,

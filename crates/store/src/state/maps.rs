@@ -8,8 +8,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::writes::Write;
 use super::{Effect, SessionId};
-use crate::api::{Change, Expected, MapAction, Outcome, Record};
+use crate::api::{Change, MapAction, Outcome, Record};
 
 /// The bytes that each entry or counter adds to the size of the store, besides its key and value.
 /// This is about its overhead in memory.
@@ -84,7 +85,12 @@ impl Maps {
         self.maps.into_iter().collect()
     }
 
-    fn get(&self, name: &str, key: &Bytes) -> Option<&Record> {
+    /// Returns the maps from the name `start` on.
+    pub(super) fn starting_at(&self, start: String) -> impl Iterator<Item = (&str, &Entries)> {
+        self.maps.range(start..).map(|(name, entries)| (name.as_str(), entries))
+    }
+
+    pub(super) fn get(&self, name: &str, key: &Bytes) -> Option<&Record> {
         self.maps.get(name)?.get(key)
     }
 
@@ -135,64 +141,37 @@ impl Maps {
         }
     }
 
-    /// Returns whether `action` makes the maps grow by at most `free` bytes.
-    pub(super) fn fits(&self, name: &str, action: &MapAction, free: u64) -> bool {
-        let written: Vec<(&Bytes, &Bytes)> = match action {
-            MapAction::Write { key, value: Some(value), .. } => vec![(key, value)],
-            MapAction::PutAll(entries) => entries.iter().map(|(key, value)| (key, value)).collect(),
-            _ => return true,
-        };
-        if written.iter().map(|(key, value)| size(key, value)).sum::<u64>() <= free {
+    /// Returns whether `writes` make the maps grow by at most `free` bytes.
+    pub(super) fn fits(&self, writes: &[Write<'_>], free: u64) -> bool {
+        let new_size = |write: &Write<'_>| write.value.map_or(0, |value| size(write.key, value));
+        if writes.iter().map(new_size).sum::<u64>() <= free {
             return true;
         }
+        let last_writes: BTreeMap<_, _> =
+            writes.iter().map(|write| ((write.map, write.key), write)).collect();
         let mut added = 0;
         let mut removed = 0;
-        for (key, value) in written.into_iter().collect::<BTreeMap<_, _>>() {
-            added += size(key, value);
+        for ((name, key), write) in last_writes {
+            added += new_size(write);
             removed += self.get(name, key).map_or(0, |record| size(key, &record.value));
         }
         added.saturating_sub(removed) <= free
     }
 
-    pub(super) fn write(
+    /// Removes the entries whose keys have `prefix`.
+    pub(super) fn clear(
         &mut self,
         name: &str,
-        action: &MapAction,
-        expiry: Option<Expiry>,
+        prefix: &Bytes,
         now: u64,
         effects: &mut Vec<Effect>,
-    ) -> Outcome {
-        let record = |value: &Bytes| Record { value: value.clone(), version: now, expiry };
-        match action {
-            MapAction::Write { key, expected, value } => {
-                let previous = self.get(name, key).cloned();
-                let applied = match expected {
-                    Expected::Any => true,
-                    Expected::Absent => previous.is_none(),
-                    Expected::Present => previous.is_some(),
-                    Expected::Version(v) => previous.as_ref().is_some_and(|r| r.version == *v),
-                };
-                if applied {
-                    self.change(name, key, value.as_ref().map(record), now, effects);
-                }
-                return Outcome::Map { applied, previous };
-            }
-            MapAction::PutAll(entries) => {
-                for (key, value) in entries {
-                    self.change(name, key, Some(record(value)), now, effects);
-                }
-            }
-            MapAction::Clear(prefix) => {
-                for (key, _) in scan(&self.entries(name), prefix, None) {
-                    self.change(name, key, None, now, effects);
-                }
-            }
-            MapAction::Get(_) | MapAction::Count(_) => {}
+    ) {
+        for (key, _) in scan(&self.entries(name), prefix, None) {
+            self.change(name, key, None, now, effects);
         }
-        Outcome::Map { applied: true, previous: None }
     }
 
-    fn change(
+    pub(super) fn change(
         &mut self,
         name: &str,
         key: &Bytes,

@@ -7,9 +7,12 @@ mod hash;
 mod history;
 mod locks;
 mod maps;
+mod missing_counters;
+mod pages;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,12 +25,15 @@ pub(crate) use self::history::History;
 use self::locks::Locks;
 use self::maps::{ENTRY_OVERHEAD, Maps};
 pub(crate) use self::maps::{Entries, Expiry, page};
+use self::missing_counters::MissingCounters;
+pub(crate) use self::pages::LISTING_PAGE_BYTES;
 pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot, SnapshotError};
+use self::writes::Writer;
 use crate::api::{
-    Acquire, Change, CounterAction, Execute, Lifetime, LockKind, LockName, MapAction, Outcome,
+    Acquire, Change, CounterAction, Execute, LockKind, LockName, LockStatus, MapAction, Outcome,
     Rejection,
 };
-use crate::{MAX_VOTERS, micros};
+use crate::{MAX_VOTERS, ObjectKind};
 
 /// The log time at which a session was opened.
 pub(crate) type SessionId = u64;
@@ -119,6 +125,9 @@ pub(crate) struct State {
     /// A snapshot encodes these separately.
     #[serde(skip)]
     pub(crate) maps: Maps,
+    /// A snapshot encodes this separately.
+    #[serde(skip)]
+    missing_counters: MissingCounters,
 }
 
 impl Operation {
@@ -130,8 +139,15 @@ impl Operation {
                 Execute::LockStatus(_)
                     | Execute::Counter { action: CounterAction::Get, .. }
                     | Execute::Map { action: MapAction::Get(_) | MapAction::Count(_), .. }
+                    | Execute::ListEntries(..)
+                    | Execute::ListObjects(..)
             )
         )
+    }
+
+    /// Returns whether the result is a page of a listing.
+    pub(crate) fn is_listing(&self) -> bool {
+        matches!(self, Self::Execute(Execute::ListEntries(..) | Execute::ListObjects(..)))
     }
 }
 
@@ -144,6 +160,7 @@ impl State {
         }
         self.locks = Locks::default();
         self.counters.values_mut().for_each(|counter| counter.is_suspect = true);
+        self.missing_counters = MissingCounters::all_suspect();
     }
 
     /// Returns the size that counts against the quota, in bytes.
@@ -214,7 +231,10 @@ impl State {
             Some(result) => result.clone(),
             None => self.execute((owner, id), op, quota, effects),
         };
-        if let Some(session) = self.sessions.get_mut(&owner) {
+        // A page is large, and can safely be read again.
+        if !op.is_listing()
+            && let Some(session) = self.sessions.get_mut(&owner)
+        {
             session.results.insert(id, result.clone());
         }
         effects.push(Effect::Result(owner, id, result));
@@ -224,18 +244,34 @@ impl State {
     pub(crate) fn read(&self, op: &Operation, now: u64) -> Option<Outcome> {
         let Operation::Execute(execute) = op else { return None };
         match execute {
-            Execute::LockStatus(name) => {
-                let member = |session| Some(self.sessions.get(&session)?.member);
-                Some(Outcome::Lock(self.locks.status(name, now, member)))
-            }
+            Execute::LockStatus(name) => Some(Outcome::Lock(self.lock_status(name, now))),
             Execute::Counter { name, action: CounterAction::Get, .. } => {
                 Some(Outcome::Counter(self.counters.get(name)?.value))
             }
             // The entry may be one of those that are due to expire.
-            Execute::Map { .. } if self.maps.next_expiry().is_some_and(|at| at <= now) => None,
+            Execute::Map { .. }
+            | Execute::ListEntries(..)
+            | Execute::ListObjects(ObjectKind::Map, _)
+                if self.maps.next_expiry().is_some_and(|at| at <= now) =>
+            {
+                None
+            }
             Execute::Map { name, action, .. } => self.maps.read(name, action),
-            Execute::Counter { .. } | Execute::SetVoters(_) => None,
+            Execute::ListEntries(name, request) => {
+                Some(Outcome::Entries(self.list_entries(name, request)))
+            }
+            Execute::ListObjects(kind, request) => {
+                Some(Outcome::Objects(self.list_objects(*kind, request, now)))
+            }
+            Execute::Counter { .. }
+            | Execute::SetVoters(_)
+            | Execute::Transaction(_)
+            | Execute::AllowNewCounters => None,
         }
+    }
+
+    fn lock_status(&self, name: &LockName, now: u64) -> LockStatus {
+        self.locks.status(name, now, |session| Some(self.sessions.get(&session)?.member))
     }
 
     fn execute(
@@ -255,25 +291,21 @@ impl State {
                 return self.count(name, *initial, *action, quota).map(Outcome::Counter);
             }
             Operation::Execute(Execute::Map { name, action, lifetime, fence }) => {
-                if let Some(token) = fence.filter(|token| !self.locks.is_held(*token)) {
-                    return Err(Rejection::Fenced(token));
-                }
-                if !self.maps.fits(name, action, quota.saturating_sub(self.bytes())) {
-                    return Err(Rejection::QuotaExceeded(quota));
-                }
-                let expiry = match *lifetime {
-                    Lifetime::Unlimited => None,
-                    Lifetime::Ttl(ttl) => {
-                        Some(Expiry::At(self.time.saturating_add(micros(ttl).max(1))))
-                    }
-                    Lifetime::Session => Some(Expiry::WithSession(session)),
-                };
-                return Ok(self.maps.write(name, action, expiry, self.time, effects));
+                let writer = Writer { state: self, session, quota, effects };
+                return writer.map_action(name, action, *lifetime, *fence);
+            }
+            Operation::Execute(Execute::Transaction(transaction)) => {
+                return Writer { state: self, session, quota, effects }.transaction(transaction);
+            }
+            Operation::Execute(Execute::AllowNewCounters) => {
+                self.missing_counters = MissingCounters::New;
             }
             Operation::Execute(Execute::SetVoters(voters)) => {
                 self.target_voters = (*voters).clamp(1, MAX_VOTERS);
             }
-            Operation::Execute(Execute::LockStatus(_)) => {}
+            Operation::Execute(
+                Execute::LockStatus(_) | Execute::ListEntries(..) | Execute::ListObjects(..),
+            ) => {}
         }
         Ok(Outcome::Done)
     }
@@ -288,17 +320,22 @@ impl State {
         let stored = self.counters.get(name).copied();
         let size = name.len() as u64 + ENTRY_OVERHEAD;
         let before = stored.map_or(initial, |counter| counter.value);
+        let is_suspect = match stored {
+            Some(counter) => counter.is_suspect,
+            None => self.missing_counters.is_suspect(name),
+        };
         let (value, result) = match action {
             CounterAction::Delete => {
                 if self.counters.remove(name).is_some() {
                     self.counter_bytes = self.counter_bytes.saturating_sub(size);
                 }
+                self.missing_counters.note_deletion(name);
                 return Ok(0);
             }
             CounterAction::Set(value) => (value, value),
-            _ if stored.is_some_and(|counter| counter.is_suspect) => {
-                return Err(Rejection::StateLost);
-            }
+            CounterAction::Create if stored.is_some() => return Ok(before),
+            CounterAction::Create => (initial, initial),
+            _ if is_suspect => return Err(Rejection::StateLost),
             CounterAction::Get => (before, before),
             CounterAction::AddAndGet(delta) => {
                 let sum = before.wrapping_add(delta);

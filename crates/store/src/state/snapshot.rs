@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{Entries, State, page};
+use super::{Entries, MissingCounters, State, page};
 use crate::api::Record;
 use crate::message::{Identity, decode, encode};
 
@@ -28,11 +28,13 @@ pub(crate) struct Snapshot {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Part {
-    /// Everything except the maps.
+    /// Everything that has no part of its own.
     Head(Identity, State),
     Entries(String, Vec<(Bytes, Record)>),
     /// Has the number of earlier parts.
     End(u64),
+    /// Follows the head, unless it has the default value.
+    MissingCounters(MissingCounters),
 }
 
 /// Yields the chunks of a snapshot's encoding.
@@ -50,7 +52,11 @@ impl Encoder {
     pub(crate) fn new(Snapshot { identity, mut state }: Snapshot) -> Self {
         let maps = Some(std::mem::take(&mut state.maps).into_maps());
         let mut encoder = Self { buffer: MAGIC.into(), maps, after: None, parts: 0 };
+        let missing_counters = std::mem::take(&mut state.missing_counters);
         encoder.append(&Part::Head(identity, state));
+        if missing_counters != MissingCounters::default() {
+            encoder.append(&Part::MissingCounters(missing_counters));
+        }
         encoder
     }
 
@@ -163,6 +169,10 @@ impl Decoder {
                 for (key, record) in entries {
                     snapshot.state.maps.set(&name, key, Some(record));
                 }
+                Some(Phase::Entries(snapshot))
+            }
+            (Phase::Entries(mut snapshot), Part::MissingCounters(missing)) => {
+                snapshot.state.missing_counters = missing;
                 Some(Phase::Entries(snapshot))
             }
             (Phase::Entries(snapshot), Part::End(parts)) if parts == self.parts => {

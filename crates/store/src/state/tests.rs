@@ -6,8 +6,8 @@ use bytes::Bytes;
 use rgroups_wire::Uuid;
 
 use super::*;
-use crate::StoreId;
 use crate::message::Identity;
+use crate::{Lifetime, StoreId};
 
 /// Applies `op` as request `id` of the only session, and returns its result.
 fn request(state: &mut State, id: RequestId, execute: Execute) -> Result<Outcome, Rejection> {

@@ -31,8 +31,14 @@ use crate::Channel;
 /// After a [recovery](Channel::recover_store) or a [restore](Channel::restore_store), a counter may
 /// lack acknowledged updates. It can still be read, but additions and swaps fail with
 /// [`StateLost`](CoordinationErrorKind::StateLost) until it is [`set`](Counter::set) or
-/// [deleted](Counter::delete). If the new store lacks the counter, each member that had used it gets
-/// that error once.
+/// [deleted](Counter::delete).
+///
+/// A counter that such a store lacks may have been lost entirely, so reading it fails as well. Set it
+/// if it was in use, or [`create`](Counter::create) it if it is new. After
+/// [`Channel::allow_new_counters`], counters are created on first use again.
+///
+/// If the store is replaced by an unrelated one, each member that had used the counter gets the error
+/// once.
 ///
 /// # Errors
 /// An operation waits for a quorum until its [timeout](Counter::timeout).
@@ -54,6 +60,23 @@ impl Channel {
     pub fn counter(&self, name: &str) -> Counter {
         Counter { channel: self.clone(), name: name.into(), initial: 0, timeout: DEFAULT_TIMEOUT }
     }
+
+    /// Lets a restored or recovered store create counters on first use again; see
+    /// [state loss](Counter#state-loss).
+    ///
+    /// First set every counter that was in use and that the store [lacks](Channel::store_objects),
+    /// because it would start again from its initial value. Counters that the store has are not
+    /// affected.
+    ///
+    /// # Errors
+    /// Fails like a counter operation. The timeout is 10 s.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only cancels the wait. The change may still be applied.
+    pub async fn allow_new_counters(&self) -> Result<(), CoordinationError> {
+        let result = self.execute(Execute::AllowNewCounters, DEFAULT_TIMEOUT).await;
+        result.map(drop).map_err(|kind| kind.during("allow new counters".to_owned()))
+    }
 }
 
 impl Counter {
@@ -72,6 +95,15 @@ impl Counter {
     /// Returns the counter's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Creates the counter with its [initial value](Counter::initially), unless it exists.
+    ///
+    /// This is needed only after a [state loss](Counter#state-loss). Call it for a name that was never
+    /// used before, or for a counter that may safely start again. Unlike [`set`](Counter::set), it
+    /// never changes an existing counter, so any number of members can call it.
+    pub async fn create(&self) -> Result<(), CoordinationError> {
+        self.execute("create", CounterAction::Create).await.map(drop)
     }
 
     /// Returns the current value.

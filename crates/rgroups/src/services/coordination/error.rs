@@ -103,6 +103,9 @@ pub enum CoordinationErrorKind {
     /// returns, the write was still applied.
     #[error("the stored key or value has another type: {0}")]
     Decode(String),
+    /// An argument of the operation is invalid for this reason.
+    #[error("{0}")]
+    InvalidArgument(String),
 }
 
 impl CoordinationErrorKind {
@@ -167,6 +170,7 @@ impl Diagnose for CoordinationError {
             Kind::Refused(_) => "RG0927",
             Kind::StateLost => "RG0923",
             Kind::Timeout { .. } | Kind::Uncertain => "RG0924",
+            Kind::InvalidArgument(_) => "RG0970",
             Kind::Conflict => "RG0925",
             Kind::Held => "RG0912",
             Kind::PermitMismatch { .. } => "RG0913",

@@ -68,6 +68,21 @@ pub struct LockStatus {
     pub waiting: usize,
 }
 
+impl LockStatus {
+    pub(super) fn from_store(status: store::LockStatus) -> Self {
+        let holder = |store::LockHolder { member, token, held_for }| LockHolder {
+            member: Address(member),
+            token,
+            held_for,
+        };
+        Self {
+            holders: status.holders.into_iter().map(holder).collect(),
+            held: status.held as usize,
+            waiting: status.waiting as usize,
+        }
+    }
+}
+
 /// A holder of a lock or permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -205,22 +220,11 @@ impl Lock {
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
     pub async fn status(&self, timeout: Duration) -> Result<LockStatus, CoordinationError> {
-        let status =
-            match self.channel.execute(Execute::LockStatus(self.name.clone()), timeout).await {
-                Ok(Outcome::Lock(status)) => status,
-                Ok(_) => return Err(self.error("query", CoordinationErrorKind::unexpected())),
-                Err(kind) => return Err(self.error("query", kind)),
-            };
-        let holder = |store::LockHolder { member, token, held_for }| LockHolder {
-            member: Address(member),
-            token,
-            held_for,
-        };
-        Ok(LockStatus {
-            holders: status.holders.into_iter().map(holder).collect(),
-            held: status.held as usize,
-            waiting: status.waiting as usize,
-        })
+        match self.channel.execute(Execute::LockStatus(self.name.clone()), timeout).await {
+            Ok(Outcome::Lock(status)) => Ok(LockStatus::from_store(status)),
+            Ok(_) => Err(self.error("query", CoordinationErrorKind::unexpected())),
+            Err(kind) => Err(self.error("query", kind)),
+        }
     }
 
     async fn acquire(&self, timeout: Option<Duration>) -> Result<LockGuard, CoordinationError> {

@@ -16,9 +16,11 @@ use serde::de::DeserializeOwned;
 
 use super::map_keys::{self, text_key};
 use super::map_replica::{Feed, LocalMap};
+use super::page::page_request;
 use super::service::{KeyQueue, StoreService, WatchGuard};
 use super::{
-    CoordinationError, CoordinationErrorKind as Kind, MapChanges, MapReplica, unknown_fields,
+    CoordinationError, CoordinationErrorKind as Kind, MapChanges, MapReplica, Page, PageCursor,
+    unknown_fields,
 };
 use crate::Channel;
 use crate::codec::{self, Cbor, Codec};
@@ -45,8 +47,9 @@ use crate::watch::Watch;
 /// - Every operation is linearizable, and an acknowledged write is stored on a majority of the voters.
 /// - Voters hold all maps in memory, up to the [quota](crate::ChannelBuilder::store_quota). Other
 ///   members hold only the [replicas](Map::replica) that they ask for.
-/// - Keys are compared by their encoding, so a key must not contain a `HashMap` or `HashSet`. Values
-///   are never compared; conditional writes use the entry's version.
+/// - Keys are compared by their encoding, so a key must not contain a `HashMap` or `HashSet`.
+/// - Conditional writes use the entry's version. A [`Transaction`](super::Transaction) compares and
+///   writes several keys, also of different maps.
 /// - To share a map with Java members, use
 ///   `jgroups::ReplicatedMap` (cargo feature `jgroups-objects`).
 ///
@@ -57,7 +60,7 @@ use crate::watch::Watch;
 /// # Cancel safety
 /// Dropping the future of a write only cancels the wait. The write may still be applied.
 pub struct Map<K, V, C = Cbor> {
-    inner: Inner,
+    pub(super) inner: Inner,
     types: Types<K, V, C>,
 }
 
@@ -65,14 +68,14 @@ type Types<K, V, C> = PhantomData<fn() -> (K, V, C)>;
 
 /// The part of a map handle that does not depend on its types.
 #[derive(Clone)]
-struct Inner {
-    channel: Channel,
+pub(super) struct Inner {
+    pub(super) channel: Channel,
     name: Arc<str>,
     /// The prefix of the stored keys in operations on all entries.
     prefix: Bytes,
     timeout: Duration,
-    lifetime: Lifetime,
-    fence: Option<u64>,
+    pub(super) lifetime: Lifetime,
+    pub(super) fence: Option<u64>,
     skips_undecodable: bool,
 }
 
@@ -197,11 +200,11 @@ impl Inner {
     }
 }
 
-fn encode<C: Codec, T: Serialize>(value: &T) -> Result<Bytes, Kind> {
+pub(super) fn encode<C: Codec, T: Serialize>(value: &T) -> Result<Bytes, Kind> {
     codec::encode::<C, T>(value).map_err(Kind::Encode)
 }
 
-fn encode_key<C: Codec, K: Serialize>(key: &K) -> Result<Bytes, Kind> {
+pub(super) fn encode_key<C: Codec, K: Serialize>(key: &K) -> Result<Bytes, Kind> {
     map_keys::encode_key::<C, K>(key).map_err(Kind::Encode)
 }
 
@@ -225,7 +228,9 @@ fn keep_unknown_fields<C: Codec, V: Serialize + DeserializeOwned>(
 }
 
 /// Encodes a value, and refuses one that could not be read back, such as one nested too deeply.
-fn encode_value<C: Codec, V: Serialize + DeserializeOwned>(value: &V) -> Result<Bytes, Kind> {
+pub(super) fn encode_value<C: Codec, V: Serialize + DeserializeOwned>(
+    value: &V,
+) -> Result<Bytes, Kind> {
     let bytes = encode::<C, V>(value)?;
     codec::decode::<C, V>(&bytes).map(|_| bytes).map_err(Kind::Encode)
 }
@@ -278,8 +283,9 @@ impl<K, V, C> Map<K, V, C> {
         self
     }
 
-    /// Makes [`Map::list`] and [`MapReplica::entries`] omit the entries whose key or value has another
-    /// type. Default: they fail with [`Decode`](Kind::Decode), which names the first such key.
+    /// Makes [`Map::list`], [`Map::list_page`] and [`MapReplica::entries`] omit the entries whose key
+    /// or value has another type. Default: they fail with [`Decode`](Kind::Decode), which names the
+    /// first such key.
     #[must_use]
     pub fn skip_undecodable(mut self) -> Self {
         self.inner.skips_undecodable = true;
@@ -347,9 +353,9 @@ impl<K, V, C> Map<K, V, C> {
 }
 
 impl<V> Map<String, V> {
-    /// Restricts [`len`](Map::len), [`list`](Map::list), [`replica`](Map::replica),
-    /// [`changes_after`](Map::changes_after) and [`clear`](Map::clear) to the keys that start with
-    /// `prefix`. Operations on single keys are not affected.
+    /// Restricts [`len`](Map::len), [`list`](Map::list), [`list_page`](Map::list_page),
+    /// [`replica`](Map::replica), [`changes_after`](Map::changes_after) and [`clear`](Map::clear) to
+    /// the keys that start with `prefix`. Operations on single keys are not affected.
     #[must_use]
     pub fn with_prefix(mut self, prefix: &str) -> Self {
         self.inner.prefix = text_key(prefix);
@@ -373,22 +379,74 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
         record.map(versioned).transpose().map_err(error)
     }
 
-    /// Returns all entries at one revision. The whole transfer must fit this handle's timeout.
+    /// Returns all entries at one revision. The whole transfer must fit this handle's timeout. To read
+    /// a large map in parts, use [`Map::list_page`].
     pub async fn list(&self) -> Result<Listing<K, V>, CoordinationError>
     where
         K: DeserializeOwned,
     {
         let error = self.inner.error("list");
         let (stored, revision) = self.inner.list().await.map_err(&error)?;
+        Ok(Listing { revision, entries: self.decode_entries(stored).map_err(error)? })
+    }
+
+    /// Returns at most `limit` entries, in the order of their encoded keys. Pass `None` as `after` for
+    /// the first page, and then [`Page::next`].
+    ///
+    /// The cost is proportional to the size of the page, wherever it lies in the map. See [`Page`] for
+    /// the consistency of several pages. Entries that are [skipped](Map::skip_undecodable) count
+    /// against the limit, so a page can be empty although others follow.
+    ///
+    /// # Errors
+    /// Fails with [`InvalidArgument`](Kind::InvalidArgument) if `limit` is 0, and like
+    /// [other operations](Map#errors).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. It has no side effects.
+    pub async fn list_page(
+        &self,
+        limit: usize,
+        after: Option<&PageCursor>,
+    ) -> Result<Page<(K, Versioned<V>)>, CoordinationError>
+    where
+        K: DeserializeOwned,
+    {
+        let Inner { channel, name, prefix, timeout, .. } = &self.inner;
+        let error = self.inner.error("list");
+        let request =
+            coop::charge_error(page_request(prefix, limit, after)).await.map_err(&error)?;
+        let list = Execute::ListEntries(name.to_string(), request);
+        let outcome = channel.execute(list, *timeout).await.map_err(&error)?;
+        let Outcome::Entries(page) = outcome else { return Err(error(Kind::unexpected())) };
+        let next = PageCursor::after(&page);
+        let items = self.decode_entries(page.items).map_err(error)?;
+        Ok(Page { revision: page.revision, items, next })
+    }
+
+    /// Returns the cursor with which [`Map::list_page`] starts after `key`, which need not exist.
+    ///
+    /// With the default codec, strings are in lexicographic order, and unsigned integers in numeric
+    /// order.
+    ///
+    /// # Errors
+    /// Fails with [`Encode`](Kind::Encode) if the key cannot be encoded.
+    pub fn cursor_after(&self, key: &K) -> Result<PageCursor, CoordinationError> {
+        encode_key::<C, K>(key).map(PageCursor).map_err(self.inner.error("list"))
+    }
+
+    fn decode_entries(&self, stored: Vec<(Bytes, Record)>) -> Result<Vec<(K, Versioned<V>)>, Kind>
+    where
+        K: DeserializeOwned,
+    {
         let mut entries = Vec::with_capacity(stored.len());
         for (key, Record { value, version, .. }) in stored {
             match map_keys::decode_entry::<C, K, V>(&key, &value) {
                 Ok((key, value)) => entries.push((key, Versioned { value, version })),
                 Err(_) if self.inner.skips_undecodable => {}
-                Err(reason) => return Err(error(Kind::Decode(reason))),
+                Err(reason) => return Err(Kind::Decode(reason)),
             }
         }
-        Ok(Listing { revision, entries })
+        Ok(entries)
     }
 
     /// Sets the value of `key`. Returns the previous value.

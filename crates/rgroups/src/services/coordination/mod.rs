@@ -1,6 +1,7 @@
 //! Locks, semaphores, elections, counters and maps. These handles submit operations to the store of
 //! the crate `rgroups-store`, which the group's [voters](crate::ChannelBuilder::voters) replicate.
 
+mod backup;
 mod campaign;
 mod counter;
 mod election;
@@ -10,9 +11,12 @@ mod map;
 mod map_changes;
 mod map_keys;
 mod map_replica;
+mod objects;
+mod page;
 mod service;
 mod settings;
 mod status;
+mod transaction;
 mod unknown_fields;
 
 use std::sync::Arc;
@@ -22,6 +26,7 @@ use rgroups_core::types::capabilities;
 use rgroups_store::{Execute, Outcome};
 pub use rgroups_store::{Role as StoreRole, StoreId};
 
+pub use self::backup::StoreBackup;
 pub use self::campaign::{Campaign, JobFailure};
 pub use self::counter::Counter;
 pub use self::election::{Election, Leader, Leaders};
@@ -30,8 +35,11 @@ pub use self::lock::{Lock, LockGuard, LockHolder, LockLoss, LockStatus, Semaphor
 pub use self::map::{Listing, Map, Versioned};
 pub use self::map_changes::{MapChanges, MapEvent};
 pub use self::map_replica::MapReplica;
+pub use self::objects::{StoreObject, StoreObjectKind, StoreObjectState, StoreObjects};
+pub use self::page::{Page, PageCursor};
 use self::service::StoreService;
 pub use self::status::{StoreCopy, StoreStatus, StoreStatuses, Voter};
+pub use self::transaction::{Transaction, TransactionOutcome};
 use crate::{Channel, coop};
 
 impl Channel {

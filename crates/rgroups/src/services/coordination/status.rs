@@ -286,16 +286,39 @@ impl Channel {
 
     /// Writes a backup of all counters and maps to `out`, in pieces of 500 KB. Each write may block.
     ///
-    /// The backup is a consistent state of the leader. Without a leader it comes from the most complete
-    /// reachable copy, and may include writes that were never acknowledged.
+    /// The backup is a consistent state with every write that was acknowledged before the call.
+    /// [`StoreBackup`](super::StoreBackup) reads it without a cluster.
     ///
     /// # Errors
-    /// Fails with [`Unavailable`](Kind::Unavailable) if no copy is reachable, and with
-    /// [`Refused`](Kind::Refused) if the replica or `out` fails.
+    /// Fails with [`Unavailable`](Kind::Unavailable) or [`Timeout`](Kind::Timeout) if no majority of the
+    /// voters confirms the leader within 10 s; [`Channel::backup_stale_store`] needs none. Fails with
+    /// [`Refused`](Kind::Refused) if the leader or `out` fails.
     ///
     /// # Cancel safety
     /// Dropping the future leaves a truncated backup, which [`Channel::restore_store`] refuses.
     pub async fn backup_store(
+        &self,
+        out: &mut (impl Write + Send),
+    ) -> Result<StoreCopy, CoordinationError> {
+        let error = |kind: Kind| kind.during("back up the store".to_owned());
+        // Any linearizable read proves that the leader has applied all acknowledged writes.
+        let read = Execute::ListObjects(store::ObjectKind::Counter, store::PageRequest::default());
+        self.execute(read, DEFAULT_TIMEOUT).await.map_err(error)?;
+        let leader = self.store().map_err(error)?.status().leader;
+        let copy = self.backup_stale_store(out).await?;
+        if Some(copy.member) != leader {
+            return Err(error(Kind::Refused("its leader has changed; try again".to_owned())));
+        }
+        Ok(copy)
+    }
+
+    /// Like [`Channel::backup_store`], but needs no majority. It reads the most complete reachable
+    /// copy, which **may lack acknowledged writes**, and may include some that never were.
+    ///
+    /// # Errors
+    /// Fails with [`Unavailable`](Kind::Unavailable) if no copy is reachable, and with
+    /// [`Refused`](Kind::Refused) if the replica or `out` fails.
+    pub async fn backup_stale_store(
         &self,
         out: &mut (impl Write + Send),
     ) -> Result<StoreCopy, CoordinationError> {

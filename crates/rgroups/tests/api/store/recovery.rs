@@ -124,7 +124,7 @@ fn backup_beyond_the_quota_is_refused() {
 }
 
 #[test]
-fn backup_needs_no_majority() {
+fn backup_without_a_majority_must_be_asked_for() {
     simulate(async |net| {
         let [a, b, c] = replicas(&net, volatile).await;
         write(&a, 1, 1).await;
@@ -132,13 +132,26 @@ fn backup_needs_no_majority() {
         a.host.crash();
         b.host.crash();
         let client = Node::client(&net).await;
-        let bytes = backup(&client).await;
+        let mut bytes = Vec::new();
+        let refused = failure(client.backup_store(&mut bytes).await);
+        assert!(matches!(refused, CoordinationErrorKind::Unavailable(_)), "{refused}");
+        assert!(bytes.is_empty());
+        client.backup_stale_store(&mut bytes).await.unwrap();
         c.host.crash();
         client.host.crash();
 
         let new = Node::start(&net, "D", |builder| builder.voters(1)).await;
         new.restore_store(&mut &bytes[..], false).await.unwrap();
         assert_eq!(read(&new, 1).await, Some(1));
+    });
+}
+
+#[test]
+fn leader_that_was_just_cut_off_gives_no_backup() {
+    simulate(async |net| {
+        let [leader, b, c] = replicas(&net, volatile).await;
+        net.partition([&leader.host], [&b.host, &c.host]);
+        assert!(leader.backup_store(&mut Vec::new()).await.is_err());
     });
 }
 
