@@ -152,7 +152,7 @@ pub(crate) enum Command {
     ///
     /// Example: rgroups evict demo B --reason "stuck consumer"
     Evict(EvictArgs),
-    /// Show, list, back up, restore or recover the store, or set its voters.
+    /// Show, back up, restore or recover the store, or set its voters.
     ///
     /// Example: rgroups store status demo
     Store(StoreArgs),
