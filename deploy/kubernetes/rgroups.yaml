@@ -79,6 +79,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: RGROUPS_BIND_ADDR
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            # The voters are spread over the Kubernetes nodes, because the pods of one fail together.
+            - name: RGROUPS_HOST_ID
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: RGROUPS_DISCOVERY, value: "dns://rgroups.$(POD_NAMESPACE).svc.cluster.local"}
             - {name: RGROUPS_KEY_FILE, value: /run/secrets/rgroups/cluster.key}
             - {name: RGROUPS_HTTP_MONITOR, value: "0.0.0.0:7880"}

@@ -47,6 +47,51 @@ groups:
           summary: A copy of the store of cluster {{ $labels.group }} is damaged
           description: Run `rgroups store status`, which names the replica, and follow the remedy for RG0960 or RG0961.
 
+      - alert: RgroupsStorageFailed
+        expr: max_over_time(rgroups_store_storage_failed[30s]) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The storage of the replica {{ $labels.instance }} in cluster {{ $labels.group }} has failed
+          description: Its log gives the cause as RG0929. Free or repair the disk; the replica then reopens its data directory.
+
+      - alert: RgroupsDiskStalled
+        expr: rgroups_store_storage_stalled == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: The replica {{ $labels.instance }} in cluster {{ $labels.group }} cannot sync its disk
+          description: A standby takes its seat, if there is one. Check the volume, or move the replica to another host.
+
+      - alert: RgroupsSlowSyncs
+        expr: avg_over_time(rgroups_store_sync_seconds[2m]) > 0.25
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Syncs of the replica {{ $labels.instance }} in cluster {{ $labels.group }} take more than 250 ms
+          description: Every write waits for the syncs of a majority. Use a faster volume, or move other load off it.
+
+      - alert: RgroupsVoterLagging
+        expr: rgroups_store_voter_lag_entries > 1000 and ignoring (voter) rgroups_store_is_leader == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The voter {{ $labels.voter }} of cluster {{ $labels.group }} lacks more than 1,000 log entries
+          description: If another voter fails, writes may wait until this one has caught up. Check its disk, its link and its CPU.
+
+      - alert: RgroupsVotersNotSpread
+        expr: rgroups_store_voters_spread == 0 and rgroups_store_is_leader == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The failure of one host or zone would stop the store of cluster {{ $labels.group }}
+          description: Run `rgroups store status` to see which voters share it, and start a replica elsewhere.
+
       - alert: RgroupsStoreAlmostFull
         expr: rgroups_store_bytes > 0.8 * rgroups_store_quota_bytes and rgroups_store_is_leader == 1
         for: 5m

@@ -56,6 +56,9 @@ fn replica(a: &NodeArgs, builder: ChannelBuilder) -> ChannelBuilder {
     if let Some(zone) = &a.zone {
         builder = builder.zone(zone);
     }
+    if let Some(id) = &a.host_id {
+        builder = builder.host_id(id);
+    }
     if let Some(bytes) = a.quota {
         builder = builder.store_quota(bytes);
     }

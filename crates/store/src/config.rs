@@ -11,7 +11,7 @@ pub(crate) const MIN_LEASE: Duration = Duration::from_millis(100);
 const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// The longest lease or election timeout.
 const MAX_PERIOD: Duration = Duration::from_secs(86_400);
-/// The maximum length of a replica's name or zone, in bytes.
+/// The maximum length of a replica's name, zone or host, in bytes.
 pub(crate) const MAX_LABEL: usize = 255;
 
 /// The settings of a member's use of the store.
@@ -37,6 +37,8 @@ pub struct ReplicaConfig {
     pub medium: Medium,
     /// The failure domain.
     pub zone: Option<String>,
+    /// The machine, which is the failure domain within a zone. `None` if it is unknown.
+    pub host: Option<String>,
     /// The maximum size of the store while this replica leads, in bytes.
     pub quota: u64,
     /// The time without a majority after which the most complete reachable copy continues alone.
@@ -85,6 +87,7 @@ impl Default for ReplicaConfig {
             founders: Founders::default(),
             medium: Medium::default(),
             zone: None,
+            host: None,
             quota: 1_000_000_000,
             recover_after: None,
         }
@@ -123,12 +126,25 @@ impl Config {
         if replica.zone.as_ref().is_some_and(|zone| zone.len() > MAX_LABEL) {
             return Err(format!("the zone is longer than {MAX_LABEL} bytes"));
         }
+        if replica.host.as_ref().is_some_and(|host| !(1..=MAX_LABEL).contains(&host.len())) {
+            return Err(format!("the host id must have 1 to {MAX_LABEL} bytes"));
+        }
         Ok(())
     }
 
     /// Returns the interval of the leader's heartbeats.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.election_timeout / 5
+    }
+
+    /// Returns the time without progress after which a disk or the store has stalled.
+    pub(crate) fn stall_timeout(&self) -> Duration {
+        self.election_timeout * 10
+    }
+
+    /// Returns how long a disk must work after a stall or a failure until it is trusted again.
+    pub(crate) fn probation(&self) -> Duration {
+        self.election_timeout * 60
     }
 
     /// Returns the interval at which a member pings the voters.

@@ -95,8 +95,12 @@ impl Context {
         self.request_flush();
     }
 
-    pub(crate) fn announce(&self, replica: ReplicaInfo) {
+    pub(crate) fn announce(&self, mut replica: ReplicaInfo) {
         let mut network = self.network();
+        if let Some(previous) = &network.peers.own().replica {
+            // The engine's `DiskMonitor` maintains this part.
+            replica.disk = previous.disk;
+        }
         network.announce(self.now(), |presence| presence.replica = Some(replica));
         if network.peers.has_changed {
             self.request_flush();

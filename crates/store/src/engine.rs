@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::client::{Client, ClientInput, StatusTracker};
 use crate::context::Context;
+use crate::health::DiskMonitor;
 use crate::message::{Life, Message, Response, ToClient};
 use crate::replica::{self, ElectionCallback, ReplicaInput};
 use crate::{Notice, Time, ViewMember};
@@ -22,6 +23,8 @@ const INPUTS_PER_TURN: usize = 512;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a leaving member is [overdue](Life::Overdue), at most.
 const OVERDUE_AFTER: Duration = Duration::from_secs(8);
+/// The time that the storage gets to close, even if the handover has used up the caller's timeout.
+const MIN_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) enum Input {
     Datagrams(Uuid, Vec<Bytes>),
@@ -55,8 +58,8 @@ enum Phase {
         /// The end of the caller's timeout.
         deadline: Time,
     },
-    /// The replica closes its storage.
-    Stopping,
+    /// The replica closes its storage, until this time at most.
+    Stopping(Time),
     Stopped,
 }
 
@@ -68,6 +71,7 @@ pub(crate) struct Engine {
     status: StatusTracker,
     phase: Phase,
     next_tick: Time,
+    disk: DiskMonitor,
 }
 
 impl Drop for Engine {
@@ -86,6 +90,7 @@ impl Engine {
             status: StatusTracker::default(),
             phase: Phase::Running,
             next_tick: Time::ZERO,
+            disk: DiskMonitor::default(),
         }
     }
 
@@ -151,7 +156,9 @@ impl Engine {
                 self.cx.network().announce(now, |presence| presence.life = Life::Leaving);
             }
             Input::Leave { .. } => {}
-            Input::ReplicaStopped if self.phase == Phase::Stopping => self.phase = Phase::Stopped,
+            Input::ReplicaStopped if matches!(self.phase, Phase::Stopping(_)) => {
+                self.phase = Phase::Stopped
+            }
             Input::ReplicaStopped => self.replica = None,
             Input::Abort => self.phase = Phase::Stopped,
             #[cfg(test)]
@@ -188,6 +195,8 @@ impl Engine {
         if is_tick {
             self.next_tick = now + self.cx.config.ping_interval() / 2;
             self.cx.host.notify(Notice::Tick);
+            self.disk.check(&self.cx, now);
+            self.abandon_storage(now);
             let reset = self.cx.network().reset_stalled(now);
             self.cx.expire_calls(&reset, now);
             for member in reset {
@@ -217,7 +226,7 @@ impl Engine {
         let leader =
             leader.map(|(member, copy, leading)| (member, copy.identity.id, leading.epoch));
         let holds_copy = network.peers.holds_copy();
-        if self.phase != Phase::Stopping {
+        if !matches!(self.phase, Phase::Stopping(_)) {
             network.ping(holds_copy || leader.is_none(), now);
         }
         let store = network.peers.store.as_ref().map(|identity| identity.id);
@@ -239,6 +248,7 @@ impl Engine {
             *give_up_at = now + LEAVE_TIMEOUT;
         }
         let has_time = now < *give_up_at && now < *deadline;
+        let close_by = (*deadline).max(now + MIN_CLOSE_TIMEOUT);
         if !self.may_stop(now) {
             if has_time {
                 return;
@@ -249,15 +259,29 @@ impl Engine {
         }
         self.cx.network().announce(now, |presence| presence.life = Life::Stopped);
         let is_stopping = self.tell_replica(ReplicaInput::Stop);
-        self.phase = if is_stopping { Phase::Stopping } else { Phase::Stopped };
+        self.phase = if is_stopping { Phase::Stopping(close_by) } else { Phase::Stopped };
         self.cx.submit(Input::Flush);
+    }
+
+    /// Stops waiting for a storage that does not close. That is as safe as a crash.
+    fn abandon_storage(&mut self, now: Time) {
+        let Phase::Stopping(deadline) = self.phase else { return };
+        if now >= deadline || self.cx.network().peers.has_own_disk_stalled() {
+            self.cx.host.notify(Notice::CloseIncomplete);
+            self.phase = Phase::Stopped;
+        }
     }
 
     /// Returns whether a leaving member has nothing left to wait for.
     fn may_stop(&self, now: Time) -> bool {
         let network = self.cx.network();
         let peers = &network.peers;
-        let seat = peers.own().replica.as_ref().filter(|replica| replica.copy().is_some());
+        let seat =
+            peers.own().replica.as_ref().filter(|own| own.copy().is_some() && !own.has_stalled());
+        // No goodbye and no handover can be committed. Only a copy in memory is worth waiting for.
+        if peers.has_store_stalled(now) && seat.is_none_or(|own| own.node.is_durable) {
+            return true;
+        }
         match peers.leader(now) {
             Some((_, _, leading)) => {
                 self.client.has_left() && seat.is_none_or(|own| leading.released.contains(&own.id))

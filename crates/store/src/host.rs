@@ -84,8 +84,10 @@ pub enum Notice {
     Info(String),
     /// Describes the contact with another store, or the replacement of one.
     Conflict(String),
-    /// Describes why this replica no longer keeps a copy.
+    /// Describes why this replica no longer keeps a copy, and whether it will try again.
     StorageFailed(String),
+    /// This member stops before its disk has closed the data directory.
+    CloseIncomplete,
     /// This voter stops although the majority still depends on it.
     HandoverIncomplete,
     /// This member has sent a datagram that cannot be decoded.

@@ -22,6 +22,7 @@ mod context;
 mod corruption;
 mod engine;
 mod handle;
+mod health;
 mod host;
 mod listing;
 mod message;

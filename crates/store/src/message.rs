@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Outcome, Record, Rejection, Update, Watch, WatchId};
+use crate::health::DiskInfo;
 use crate::replica::types::{LogId, Node, NodeId, SnapshotMeta, Types, Vote};
 use crate::state::{Decoder, Operation, RequestId, SessionId, StateHash};
 use crate::status::StoreId;
@@ -130,6 +131,8 @@ pub(crate) struct ReplicaInfo {
     pub(crate) last_voters: Vec<Seat>,
     /// Whether it has failed because its copy is damaged.
     pub(crate) is_corrupt: bool,
+    pub(crate) host: Option<String>,
+    pub(crate) disk: DiskInfo,
 }
 
 /// What a replica holds.
@@ -227,6 +230,10 @@ pub(crate) struct Leading {
     pub(crate) has_vacancy: bool,
     /// The leaving replicas that may stop.
     pub(crate) released: Vec<NodeId>,
+    /// Whether entries have waited for the stall timeout, and none was committed.
+    pub(crate) has_stalled: bool,
+    /// The voters that lack committed entries, and the number of those.
+    pub(crate) lags: Vec<(NodeId, u64)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! The state of the store, as one member knows it.
 
 use std::fmt;
+use std::time::Duration;
 
 use rgroups_wire::Uuid;
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ pub enum Availability {
     Synchronizing,
     /// No store exists, and too few founders are present.
     Founding,
-    /// The member reaches no majority of the voters.
+    /// The member reaches no majority of the voters, or they commit nothing.
     NoQuorum,
     /// Operations are executed, or wait for a failover that has just begun.
     Available,
@@ -45,7 +46,8 @@ pub enum Role {
     Standby,
     /// It is a voter.
     Voter,
-    /// It is a replica whose storage has failed. It continues as a client.
+    /// It is a replica whose storage has failed. It continues as a client. After a failed write, it
+    /// also tries to reopen its data directory.
     Failed,
 }
 
@@ -60,8 +62,14 @@ pub struct Voter {
     pub zone: Option<String>,
     /// Whether it has a data directory.
     pub is_durable: bool,
-    /// Whether this member currently hears from it.
+    /// Whether this member currently hears from it, and its storage works.
     pub is_reachable: bool,
+    /// Its machine, if that is known.
+    pub host: Option<String>,
+    /// Its sync time, if it has an open data directory and is not silent.
+    pub sync_time: Option<Duration>,
+    /// The number of committed entries that it lacks, if there is a leader.
+    pub lag: Option<u64>,
 }
 
 /// The state of the store, as one member knows it.
@@ -93,8 +101,12 @@ pub struct Status {
     /// How often this member has moved to another store, which may lack acknowledged updates.
     pub state_losses: u64,
     /// Whether this member has found the store available and, if it was needed as a voter, has
-    /// copied the state. It never becomes `false` again.
+    /// copied the state. Only a fault of its own storage makes it `false` again.
     pub is_settled: bool,
+    /// The names of the reachable replicas whose disk has stalled.
+    pub stalled_replicas: Vec<String>,
+    /// Whether this member's own disk has stalled.
+    pub is_storage_stalled: bool,
 }
 
 /// Gauges and counters of one member.
@@ -116,4 +128,6 @@ pub struct Metrics {
     pub locks_held: u64,
     /// The locks that this member has lost before it released them.
     pub locks_lost: u64,
+    /// The sync time of this member's disk, or zero without a data directory.
+    pub sync_time: Duration,
 }

@@ -35,6 +35,10 @@ pub(crate) struct NodeArgs {
     /// Failure domain of this node. The voters are spread over the zones.
     #[arg(long, env = "RGROUPS_ZONE")]
     pub(crate) zone: Option<String>,
+    /// Machine on which this node runs. The voters are spread over the machines. Set it in a
+    /// container (default: the node's IP address).
+    #[arg(long, env = "RGROUPS_HOST_ID", value_name = "NAME")]
+    pub(crate) host_id: Option<String>,
     /// Maximum size of the store. An entry counts its key, its value and 200 bytes (default:
     /// 1000000000).
     #[arg(long, value_name = "BYTES")]

@@ -22,9 +22,8 @@ pub(crate) async fn run(a: &StoreArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
         StoreAction::Status(shared) => {
             as_client(shared, async |ch| {
-                let is_final =
-                    |status: &StoreStatus| status.availability != Availability::Synchronizing;
-                Ok(print_status(ch, &await_status(ch, is_final).await?, json).await)
+                // The join has waited for a leader, so any status is final.
+                Ok(print_status(ch, &await_status(ch, |_| true).await?, json).await)
             })
             .await
         }
@@ -128,24 +127,37 @@ async fn print_status(ch: &Channel, status: &StoreStatus, json: bool) -> u8 {
         for voter in &status.voters {
             output::line(&output::printable(&describe_voter(voter, status)));
         }
+        if let Some(warning) = status.placement_warning() {
+            output::warning(&warning);
+        }
     }
     if status.availability == Availability::Available { 0 } else { UNAVAILABLE }
 }
 
-/// Formats a voter: `voter A: leader, on disk, zone west`.
+/// Formats a voter: `voter A: leader, on disk, zone west, host 10.0.0.1, sync 1.2 ms, lag 0`.
 fn describe_voter(voter: &Voter, status: &StoreStatus) -> String {
     let state = if status.corrupt_replicas.contains(&voter.name) {
         "corrupt"
     } else if !voter.is_reachable {
-        "unreachable"
+        if status.stalled_replicas.contains(&voter.name) {
+            "disk stalled"
+        } else if status.failed_replicas.contains(&voter.name) {
+            "storage failed"
+        } else {
+            "unreachable"
+        }
     } else if voter.member.is_some() && voter.member == status.leader {
         "leader"
     } else {
         "reachable"
     };
     let medium = if voter.is_durable { "on disk" } else { "in memory" };
-    let zone = voter.zone.as_ref().map(|zone| format!(", zone {zone}")).unwrap_or_default();
-    format!("voter {}: {state}, {medium}{zone}", voter.name)
+    let mut parts = vec![state.to_owned(), medium.to_owned()];
+    parts.extend(voter.zone.as_ref().map(|zone| format!("zone {zone}")));
+    parts.extend(voter.host.as_ref().map(|host| format!("host {host}")));
+    parts.extend(voter.sync_time.map(|time| format!("sync {:.1} ms", time.as_secs_f64() * 1e3)));
+    parts.extend(voter.lag.map(|lag| format!("lag {lag}")));
+    format!("voter {}: {}", voter.name, parts.join(", "))
 }
 
 /// Returns a status as JSON fields.
@@ -153,7 +165,8 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
     let voter = |voter: &Voter| {
         json!({
             "name": voter.name, "zone": voter.zone, "is_durable": voter.is_durable,
-            "is_reachable": voter.is_reachable,
+            "is_reachable": voter.is_reachable, "host": voter.host, "lag": voter.lag,
+            "sync_seconds": voter.sync_time.map(|time| time.as_secs_f64()),
         })
     };
     json!({
@@ -166,6 +179,8 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
         "failed_replicas": status.failed_replicas,
         "corrupt_replicas": status.corrupt_replicas,
         "disputed_replicas": status.disputed_replicas,
+        "stalled_replicas": status.stalled_replicas,
+        "placement_warning": status.placement_warning(),
         "role": role(ch, status),
         "state_losses": status.state_losses,
     })

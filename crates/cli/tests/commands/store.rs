@@ -141,16 +141,17 @@ fn nodes_hand_over_on_a_signal() {
 #[test]
 fn voters_are_shown_and_their_number_is_changed() {
     let net = Net::udp(RGROUPS);
-    let _first = node(&net, "N1", "1", &["--zone=west"]);
+    let _first = node(&net, "N1", "1", &["--zone=west", "--host-id=h1"]);
     let mut second = node(&net, "N2", "1", &[]);
     let args: Vec<&str> = ["store", "status", "demo"].into_iter().chain(net.options()).collect();
     let shown = RGROUPS.run(&args);
     assert_eq!(shown.code, Some(0), "{shown:?}");
-    assert_eq!(shown.stdout[2..], ["voter N1: leader, in memory, zone west"]);
+    assert_eq!(shown.stdout[2..], ["voter N1: leader, in memory, zone west, host h1, lag 0"]);
 
     let changed = store(&net, "voters", &["2"]);
     assert_eq!(changed.code, Some(0), "{changed:?}");
     assert_eq!(changed.object("store")["target_voters"], 2);
+    assert_eq!(changed.object("store")["voters"][0]["host"], "h1");
     await_voters(&mut second, &["N1", "N2"]);
 }
 

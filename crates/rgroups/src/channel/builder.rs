@@ -542,6 +542,8 @@ impl ChannelBuilder {
         }
         let shared = Arc::new(Shared {
             discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
+            #[cfg(feature = "store")]
+            ip: physical.ip(),
             local: Address(local),
             name,
             cluster: cluster.to_owned(),

@@ -228,6 +228,8 @@ mod tests {
     fn events(report_threshold: u64) -> Events {
         let shared = Shared {
             discovery_targets: String::new(),
+            #[cfg(feature = "store")]
+            ip: std::net::Ipv4Addr::LOCALHOST.into(),
             local: Address(FROM),
             name: "A".into(),
             cluster: "test".into(),

@@ -87,6 +87,9 @@ pub(crate) struct Shared {
     pub(crate) inbox_limits: InboxLimits,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
+    /// The IP address at which other members reach the transport.
+    #[cfg(feature = "store")]
+    pub(crate) ip: std::net::IpAddr,
     pub(crate) view: Watch<ViewState>,
     pub(crate) ended: Watch<ChannelStatus>,
     /// Set if the leave abandoned undelivered messages.

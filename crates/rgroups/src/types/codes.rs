@@ -843,7 +843,23 @@ pub const ALL: &[Code] = &[
         "RG0929",
         None,
         "the storage of this replica has failed, so it no longer votes and continues as a client",
-        "free or repair the disk and restart the member; a standby takes its seat meanwhile",
+        "free or repair the disk, and the replica reopens its data directory; for other causes, \
+         follow the message and restart the member",
+    ),
+    code(
+        "RG0950",
+        None,
+        "a replica of the store cannot sync, because its disk has stalled or its storage has \
+         failed",
+        "check the disk of the named member; a standby takes its seat, and it resumes by itself \
+         once the disk works",
+    ),
+    code(
+        "RG0951",
+        None,
+        "so many voters share a host or a zone that its failure would stop the store",
+        "run replicas on at least three hosts, and in three zones if they declare zones; set \
+         host_id if different machines have the same address",
     ),
     code(
         "RG0960",

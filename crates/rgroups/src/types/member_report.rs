@@ -74,7 +74,8 @@ pub enum Availability {
     Synchronizing,
     /// No store exists yet, and too few founders are present.
     Founding,
-    /// The member reaches no majority of the voters.
+    /// The member reaches no majority of voters that can sync, or the leader has been unable to commit
+    /// for ten election timeouts.
     NoQuorum,
     /// Operations are executed, or wait for a failover that began less than six election timeouts ago.
     Available,
@@ -88,7 +89,7 @@ pub struct StoreReport {
     pub availability: Availability,
     /// The number of voters.
     pub voters: u32,
-    /// The number of voters that this member hears from.
+    /// The number of voters that this member hears from, and whose storage works.
     pub reachable_voters: u32,
     /// The number of voters that the store keeps.
     pub target_voters: u32,
@@ -225,10 +226,14 @@ pub enum NotReady {
     Rejoining,
     /// A state transfer is in progress, or the member is connecting to the store or copying it.
     AwaitingState,
-    /// The store is not founded, or the member reaches no majority of its voters.
+    /// The store is not founded, or the member reaches no majority of its voters that can commit.
     NoQuorum,
     /// The tokio runtime of the member's RPC handlers has shut down. This is permanent.
     RuntimeShutDown,
+    /// The member is a replica of the store, and its storage has failed.
+    StorageFailed,
+    /// The member is a replica of the store, and a sync takes more than ten election timeouts.
+    StorageStalled,
     /// A reason that a later version has reported.
     #[serde(other)]
     Other,
@@ -246,6 +251,8 @@ impl fmt::Display for NotReady {
             Self::AwaitingState => "waiting for state",
             Self::NoQuorum => "no quorum",
             Self::RuntimeShutDown => "handler runtime shut down",
+            Self::StorageFailed => "storage failed",
+            Self::StorageStalled => "storage stalled",
             Self::Other => "not ready",
         })
     }
@@ -295,7 +302,7 @@ mod tests {
     const VECTOR: &str = r#"{
         "version": "0.1.0", "uptime": {"secs": 1, "nanos": 2}, "protocols": ["UDP"],
         "not_ready": ["stopped", "unresponsive", "shutting_down", "rejoining", "awaiting_state",
-            "no_quorum", "runtime_shut_down"],
+            "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled"],
         "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
             "verified_index": 3, "corrupt_replicas": 1, "disputed_replicas": 2,
             "target_voters": 5, "is_voter": true, "is_leader": false, "state_losses": 2, "bytes": 4,

@@ -96,7 +96,7 @@ fn label_sets_are_bounded_and_escaped() {
 #[test]
 fn reference_lists_every_metric() {
     simulate(async |net| {
-        let (_hosts, [a, _b]) = start(&net, voter).await;
+        let (_hosts, [a, _b]) = start(&net, |builder| voter(builder).data_dir("store")).await;
         let monitor = a.monitor();
         let _ = a.call_bytes(a.address(), "method", "", CallOptions::default()).await;
         let exported: BTreeSet<_> =

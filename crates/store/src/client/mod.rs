@@ -410,7 +410,8 @@ impl Client {
         // Their callers get `Failure::Closed`.
         self.requests.clear();
         self.watches = Watches::default();
-        let has_session = self.session.is_some() || self.link != Link::Down;
+        // A session that is still being opened holds nothing, and can be left to expire.
+        let has_session = self.session.is_some();
         self.phase = if releases_locks && has_session { Phase::Leaving } else { Phase::Left };
         if self.phase == Phase::Leaving {
             self.send_if_connected(ToLeader::Goodbye);

@@ -22,19 +22,27 @@ pub(crate) struct StatusTracker {
 fn describe(seat: &Seat, peers: &Peers, now: Time) -> Voter {
     let live = peers.reachable(seat.id, now);
     let node = live.map_or(&seat.node, |live| &live.info.node);
+    let lag = peers.leader(now).map(|(_, _, leading)| {
+        leading.lags.iter().find(|(id, _)| *id == seat.id).map_or(0, |(_, lag)| *lag)
+    });
     Voter {
         name: node.name.clone(),
         member: live.map(|live| live.member).or(seat.member),
         zone: node.zone.clone(),
         is_durable: node.is_durable,
-        is_reachable: live.is_some(),
+        is_reachable: live.is_some_and(|live| !live.info.has_stalled()),
+        host: peers.last_info(seat.id).and_then(|info| info.host.clone()),
+        sync_time: live
+            .filter(|live| live.info.node.is_durable)
+            .map(|live| live.info.disk.sync_time),
+        lag,
     }
 }
 
 /// Returns whether this member has copied the state, or is not needed as a voter.
 fn has_caught_up(peers: &Peers, now: Time) -> bool {
     let Some((_, leader, leading)) = peers.leader(now) else { return false };
-    let Some(own) = peers.own().replica.as_ref().filter(|own| !own.has_failed()) else {
+    let Some(own) = peers.own().replica.as_ref() else {
         return true;
     };
     if leader.voters.iter().any(|seat| seat.id == own.id && seat.is_old) {
@@ -68,6 +76,13 @@ impl StatusTracker {
         };
         let mut metrics = client.metrics();
         let own = peers.own().replica.as_ref();
+        if let Some(own) = own {
+            metrics.sync_time = own.disk.sync_time;
+            status.is_storage_stalled = own.has_stalled() && !own.has_failed();
+            if own.has_stalled() || own.has_failed() {
+                status.is_settled = false;
+            }
+        }
         let mut is_voter = false;
         if let Some(copy) = peers.authority(now) {
             // A leader's promotion counts once it is complete.
@@ -92,10 +107,13 @@ impl StatusTracker {
             }
             if replica.info.has_failed() {
                 status.failed_replicas.push(replica.info.node.name.clone());
+            } else if replica.info.has_stalled() {
+                status.stalled_replicas.push(replica.info.node.name.clone());
             }
         }
         status.voters.sort_by(|a, b| a.name.cmp(&b.name));
         status.failed_replicas.sort();
+        status.stalled_replicas.sort();
         status.corrupt_replicas.sort();
         status.disputed_replicas.sort();
         metrics.verified_index =
@@ -124,7 +142,7 @@ impl StatusTracker {
     ) -> Availability {
         let grace = cx.config.election_timeout * FAILOVER_GRACE;
         let joined_at = *self.joined_at.get_or_insert(now);
-        if peers.has_majority(now) {
+        if peers.has_majority(now) && !peers.has_store_stalled(now) {
             return match self.connected_at {
                 Some(at) if at == now => Availability::Available,
                 Some(at)

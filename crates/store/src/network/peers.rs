@@ -75,6 +75,12 @@ fn differs(old: &Presence, new: &Presence) -> bool {
         if let Some(ReplicaInfo { holding: Holding::Copy(copy), .. }) = &mut replica {
             copy.last_log = None;
             copy.bytes = 0;
+            if let Some(leading) = &mut copy.leading {
+                leading.lags.clear();
+            }
+        }
+        if let Some(replica) = &mut replica {
+            replica.disk.sync_time = Duration::ZERO;
         }
         (presence.life, replica)
     };
@@ -206,6 +212,16 @@ impl Peers {
         let incarnations = self.peers.iter().filter(|(_, peer)| has_id(peer));
         let latest = incarnations.max_by_key(|(member, peer)| (**member == self.local, peer.heard));
         latest.map(|(member, _)| *member)
+    }
+
+    /// Returns the latest announcement of the replica `id`, even if it is silent.
+    pub(crate) fn last_info(&self, id: NodeId) -> Option<&ReplicaInfo> {
+        self.peers.get(&self.member_of(id)?)?.presence.replica.as_ref()
+    }
+
+    /// Returns whether this member is a replica whose disk has stalled.
+    pub(crate) fn has_own_disk_stalled(&self) -> bool {
+        self.own().replica.as_ref().is_some_and(ReplicaInfo::has_stalled)
     }
 
     /// Returns an older member of the view that uses the replica id of this one.

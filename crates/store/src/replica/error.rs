@@ -4,6 +4,7 @@
 
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 
 use crate::Medium;
 use crate::corruption::Corruption;
@@ -25,6 +26,8 @@ pub(super) enum ReplicaError {
     OtherCluster { cluster: String },
     #[error("it has a log, but no store")]
     LogWithoutStore,
+    #[error("it did not open within {0:?}; the disk may be hung")]
+    OpenTimedOut(Duration),
     /// The member named `original` votes under the same id.
     #[error(
         "its data directory and that of {original:?} are copies of each other; start it with an \
@@ -75,6 +78,10 @@ pub(super) enum Refusal {
     HasMajority,
     #[error("its Raft node has stopped")]
     RaftStopped,
+    #[error("its storage has failed")]
+    StorageFailed,
+    #[error("its disk has stalled")]
+    Stalled,
     #[error("the transfer was interrupted")]
     Interrupted,
     #[error("the backup is invalid: {0}")]

@@ -10,7 +10,9 @@ mod lineage;
 mod log;
 mod machine;
 mod node;
+mod progress;
 mod seats;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 
 use openraft::Membership;
 use rgroups_wire::Uuid;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use self::error::{Refusal, ReplicaError};
 use self::leader::Completion;
@@ -35,6 +37,7 @@ use self::types::{
 use crate::config::MAX_LABEL;
 use crate::context::Context;
 use crate::engine::Input;
+use crate::health::DiskInfo;
 use crate::message::{
     Holding, Identity, Lane, Life, Message, RaftRequest, ReplicaInfo, Request, Response, Seat,
     ToClient, ToLeader,
@@ -45,6 +48,8 @@ use crate::{Notice, ReplicaConfig, StoreId, Time, runtime};
 
 /// The number of entries by which a replica may lag and still count as caught up.
 pub(crate) const CAUGHT_UP: u64 = 250;
+/// The number of Raft calls that may wait for a stalled disk. Their callers keep repeating them.
+const MAX_STALLED_CALLS: usize = 64;
 
 type Result<T, E = ReplicaError> = std::result::Result<T, E>;
 
@@ -97,6 +102,8 @@ struct Replica {
     /// The last copy that this replica gave up.
     retired: Option<Snapshot>,
     transfers: Transfers,
+    /// Counts the calls that wait in Raft, up to [`MAX_STALLED_CALLS`].
+    raft_calls: Arc<Semaphore>,
     /// The latest known voters, for clients that reach none of them.
     last_voters: Vec<Seat>,
     /// The number of epochs in which this replica has led.
@@ -117,7 +124,7 @@ pub(crate) fn spawn(
     cx: Arc<Context>,
     config: ReplicaConfig,
 ) -> mpsc::UnboundedSender<ReplicaInput> {
-    let (sender, mut inputs) = mpsc::unbounded_channel();
+    let (sender, inputs) = mpsc::unbounded_channel();
     let meta =
         Meta { cluster: cx.host.cluster().into(), id: new_id(), store: None, has_copy: false };
     let mut replica = Replica {
@@ -129,6 +136,7 @@ pub(crate) fn spawn(
         node: None,
         retired: None,
         transfers: Transfers::default(),
+        raft_calls: Arc::new(Semaphore::new(MAX_STALLED_CALLS)),
         last_voters: Vec::new(),
         epochs: 0,
         reported_rivals: BTreeSet::new(),
@@ -136,18 +144,7 @@ pub(crate) fn spawn(
         unrivalled_at: Time::ZERO,
     };
     runtime::spawn(async move {
-        let opened = replica.open().await;
-        if opened.is_ok() {
-            replica.cx.notify(Notice::Started(Ok(())));
-            if let Err(error) = replica.run(&mut inputs).await {
-                replica.fail(error).await;
-            }
-        }
-        drop(inputs);
-        replica.close().await;
-        if let Err(error) = opened {
-            replica.cx.notify(Notice::Started(Err(error.to_string())));
-        }
+        replica.supervise(inputs).await;
         replica.cx.submit(Input::ReplicaStopped);
     });
     sender
@@ -159,7 +156,8 @@ impl Replica {
             Storage::open(&self.config.medium, self.cx.sync_timer.clone()).await?;
         self.storage = storage;
         match stored.meta.take() {
-            None => self.reset(self.meta.id, None, false).await?,
+            // If the directory was emptied while this replica ran, its votes are forgotten.
+            None => self.reset(new_id(), self.meta.store.clone(), false).await?,
             Some(meta) if meta.cluster == self.meta.cluster => self.meta = meta,
             Some(Meta { cluster, .. }) => {
                 return Err(self.unusable(ReplicaError::OtherCluster { cluster }));
@@ -167,7 +165,7 @@ impl Replica {
         }
         if self.meta.has_copy {
             self.start(stored).await.map_err(|cause| self.unusable(cause))?;
-        } else {
+        } else if self.cx.network().peers.store.is_none() {
             self.cx.network().peers.store.clone_from(&self.meta.store);
         }
         self.announce()
@@ -184,17 +182,6 @@ impl Replica {
         let _ = self.storage.write(vec![Write::Close]).await;
     }
 
-    async fn fail(&mut self, error: ReplicaError) {
-        // A failed write also stops Raft, whose error says less.
-        let cause = self.storage.failure().map_or(error, ReplicaError::Storage);
-        if let Some(corruption) = cause.corruption() {
-            return self.stop_as_corrupt(corruption.clone()).await;
-        }
-        self.cx.notify(Notice::StorageFailed(cause.to_string()));
-        let store = self.cx.network().peers.store.clone();
-        self.cx.announce(self.describe(Holding::Failed(store)));
-    }
-
     async fn run(&mut self, inputs: &mut mpsc::UnboundedReceiver<ReplicaInput>) -> Result<()> {
         let mut next_review = Time::ZERO;
         let mut batch = Vec::new();
@@ -204,6 +191,7 @@ impl Replica {
                 let divisor = if self.node.is_some() { 10 } else { 2 };
                 next_review = now + self.cx.config.election_timeout / divisor;
                 self.transfers.expire(now);
+                self.probe_disk();
                 self.review_peers(now)?;
                 self.announce()?;
                 self.review_lineage().await?;
@@ -299,6 +287,8 @@ impl Replica {
             holding,
             last_voters,
             is_corrupt: false,
+            host: self.config.host.clone(),
+            disk: DiskInfo::default(),
         }
     }
 
@@ -555,8 +545,13 @@ impl Replica {
             RaftRequest::Install(..) => self.transfers.finish_upload(responder.to)?.state,
             _ => Default::default(),
         };
+        let permit = Arc::clone(&self.raft_calls).try_acquire_owned();
+        if permit.is_err() && self.cx.network().peers.has_own_disk_stalled() {
+            return Err(Refusal::Stalled);
+        }
         let cx = Arc::clone(&self.cx);
         runtime::spawn(async move {
+            let _permit = permit;
             let response = match request {
                 RaftRequest::Append(r) => {
                     let result = raft.append_entries(r).await.ok();

@@ -15,6 +15,7 @@ use super::error::ReplicaError;
 use super::leader::{Completion, Leader};
 use super::log::Log;
 use super::machine::{Machine, apply_entry};
+use super::progress::{self, Progress};
 use super::seats::{Candidate, Seats, Step};
 use super::transport::Transport;
 use super::types::{NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
@@ -45,6 +46,7 @@ pub(super) struct RaftNode {
     pub(super) is_established: bool,
     pub(super) started_at: Time,
     pub(super) leader: Option<Leader>,
+    progress: Progress,
     /// Whether the leader is changing the membership.
     pub(super) is_changing: bool,
     /// No epoch begins, and no change or transfer, before this time.
@@ -116,6 +118,7 @@ impl RaftNode {
             is_established,
             started_at: now,
             leader: None,
+            progress: Progress::default(),
             is_changing: false,
             hold_until: now,
             reviewed_at: now,
@@ -239,6 +242,7 @@ impl RaftNode {
         self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
         if leads && self.leader.is_none() && now >= self.hold_until {
             *epochs += 1;
+            self.progress = Progress::default();
             self.leader = Some(Leader::new(
                 (Arc::clone(&self.cx), config),
                 self.raft.clone(),
@@ -321,7 +325,9 @@ impl RaftNode {
         let sets = metrics.membership_config.membership().get_joint_config();
         // A seat is vacant until the change that fills it is complete.
         let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
-        let mut leading = Leading { has_vacancy, ..Leading::default() };
+        let has_stalled = self.progress.stalled_for(metrics, now) > self.cx.config.stall_timeout();
+        let lags = progress::lags(metrics, &self.cx.network().peers);
+        let mut leading = Leading { has_vacancy, has_stalled, lags, ..Leading::default() };
         let check_scope = self.cx.host.check_scope();
         if check_scope == Some(CheckScope::AtRest) {
             let is_settled = !self.is_changing && is_committed && sets.len() == 1;
@@ -438,7 +444,8 @@ impl RaftNode {
         if self.log.bytes() < MAX_LOG.max(2 * state_bytes) {
             let network = self.cx.network();
             for (id, matched) in metrics.replication.iter().flatten() {
-                if network.peers.reachable(*id, now).is_some() {
+                if network.peers.reachable(*id, now).is_some() && !network.peers.straggles(*id, now)
+                {
                     limit = limit.min(matched.map(|id| id.index));
                 }
             }

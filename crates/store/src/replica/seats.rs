@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::types::{Node, NodeId};
 use crate::Time;
+use crate::health::DiskState;
 use crate::network::Peers;
 
 /// The number of election timeouts after which a silent voter is replaced.
@@ -14,7 +15,7 @@ const REPLACE_LOST_AFTER: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
-    /// It has stopped, or has been silent for long.
+    /// It has stopped or failed, is a [straggler](Peers::is_straggler), or has been silent for long.
     Gone,
     /// It is leaving, and has waited long enough for a standby.
     Overdue,
@@ -33,6 +34,8 @@ pub(super) struct Candidate {
     pub(super) is_reachable: bool,
     /// The last entry that it is known to have.
     pub(super) matched: Option<u64>,
+    pub(super) host: Option<String>,
+    pub(super) disk: DiskState,
 }
 
 impl Candidate {
@@ -52,6 +55,7 @@ impl Candidate {
         let has_stopped = member.is_some_and(|member| peers.has_stopped(member));
         let health = match live {
             Some(live) if live.info.has_failed() => Health::Gone,
+            Some(live) if peers.is_straggler(live.info, now) => Health::Gone,
             Some(live) if live.is_overdue => Health::Overdue,
             Some(live) if live.is_leaving => Health::Leaving,
             Some(_) if is_in_view || quiet < election_timeout / 3 => Health::Good,
@@ -65,13 +69,20 @@ impl Candidate {
             id,
             node,
             health,
-            is_reachable: health != Health::Gone && live.is_some(),
+            is_reachable: health != Health::Gone
+                && live.is_some_and(|live| !live.info.has_stalled()),
             matched: None,
+            host: peers.last_info(id).and_then(|info| info.host.clone()),
+            disk: live.map_or(DiskState::Working, |live| live.info.disk.state),
         }
     }
 
     fn is_leaving(&self) -> bool {
         matches!(self.health, Health::Leaving | Health::Overdue)
+    }
+
+    fn is_trusted(&self) -> bool {
+        self.disk == DiskState::Working
     }
 
     fn stays(&self) -> bool {
@@ -109,38 +120,67 @@ impl Seats {
         self.voters.iter().filter(|voter| voter.stays())
     }
 
-    /// Returns the number of staying voters in the zone of `node`, or 0 if it has none.
-    fn zone_size(&self, node: &Node) -> usize {
-        self.staying().filter(|voter| node.zone.is_some() && voter.node.zone == node.zone).count()
+    /// Returns how many staying voters other than `except` share the zone of `candidate`, and how many
+    /// its host. In a comparison of two results, the zone takes precedence.
+    fn crowding(&self, candidate: &Candidate, except: NodeId) -> (usize, usize) {
+        let sharing = |domain: fn(&Candidate) -> &Option<String>| {
+            let others = self.staying().filter(|voter| voter.id != except);
+            others
+                .filter(|voter| domain(voter).is_some() && domain(voter) == domain(candidate))
+                .count()
+        };
+        (sharing(|replica| &replica.node.zone), sharing(|replica| &replica.host))
+    }
+
+    /// Returns whether the store would be safer with `standby` in the seat of `voter`.
+    fn improves(&self, standby: &Candidate, voter: &Candidate) -> bool {
+        if !standby.is_trusted() {
+            return false;
+        }
+        if standby.node.is_durable && !voter.node.is_durable {
+            return true;
+        }
+        // A disk that fails again and again must not interrupt its own replacement each time.
+        if !voter.is_trusted() && self.learners.contains(&standby.id) {
+            return true;
+        }
+        // A replica that declares no zone may be in any of them.
+        if standby.node.zone.is_none() && voter.node.zone.is_some() {
+            return false;
+        }
+        self.crowding(standby, voter.id) < self.crowding(voter, voter.id)
     }
 
     /// Returns the standby that should become a voter.
     fn recruit(&self) -> Option<&Candidate> {
         // A write must not become less durable than it was.
         let needs_disk = self.voters.iter().any(|voter| voter.node.is_durable);
-        let eligible =
-            self.standbys.iter().filter(|s| s.stays() && (s.node.is_durable || !needs_disk));
-        let best = eligible.min_by_key(|s| {
-            (!s.node.is_durable, self.zone_size(&s.node), !self.learners.contains(&s.id))
-        })?;
-        let improves = |voter: &Candidate| match (best.node.is_durable, voter.node.is_durable) {
-            (true, false) => true,
-            _ => {
-                best.node.zone.is_some()
-                    && self.zone_size(&best.node) + 1 < self.zone_size(&voter.node)
-            }
-        };
+        let eligible = self.standbys.iter().filter(|s| {
+            s.stays() && s.disk != DiskState::Stalled && (s.node.is_durable || !needs_disk)
+        });
         let staying = self.staying().count();
         let is_full = staying == self.target && self.voters.len() == self.target;
-        (staying < self.target || is_full && self.staying().any(improves)).then_some(best)
+        let useful = eligible.filter(|s| {
+            staying < self.target || is_full && self.staying().any(|voter| self.improves(s, voter))
+        });
+        useful.min_by_key(|s| {
+            let is_learner = self.learners.contains(&s.id);
+            (!s.node.is_durable, !s.is_trusted(), self.crowding(s, s.id), !is_learner)
+        })
     }
 
     /// Returns the voter that should give up its seat.
     fn surplus(&self) -> Option<&Candidate> {
         if self.voters.len() > self.target {
             return self.voters.iter().min_by_key(|voter| {
-                let crowding = std::cmp::Reverse(self.zone_size(&voter.node));
-                (voter.health, voter.node.is_durable, crowding, voter.id == self.leader)
+                let crowding = std::cmp::Reverse(self.crowding(voter, voter.id));
+                (
+                    voter.health,
+                    voter.node.is_durable,
+                    voter.is_trusted(),
+                    crowding,
+                    voter.id == self.leader,
+                )
             });
         }
         // A voter without a data directory cannot return. The last one keeps its seat.

@@ -8,6 +8,7 @@ use super::log::Log;
 use super::machine::Machine;
 use super::seats::{Candidate, Health, Seats, Step};
 use super::types::{Node, Types};
+use crate::health::DiskState;
 use crate::message::Identity;
 use crate::runtime::Runtime;
 use crate::storage::{Meta, Storage, SyncTimer, Write};
@@ -54,7 +55,15 @@ fn watch_channel_passes_the_suite_of_openraft() {
 
 fn candidate(id: u64, health: Health) -> Candidate {
     let node = Node { name: id.to_string(), zone: None, is_durable: true };
-    Candidate { id, node, health, is_reachable: health != Health::Gone, matched: Some(10) }
+    Candidate {
+        id,
+        node,
+        health,
+        is_reachable: health != Health::Gone,
+        matched: Some(10),
+        host: None,
+        disk: DiskState::Working,
+    }
 }
 
 fn seats(target: usize, voters: &[Health]) -> Seats {
@@ -88,6 +97,38 @@ fn failures_never_shrink_the_set_and_never_make_it_less_durable() {
     seats.standbys[0].node.is_durable = true;
     assert!(matches!(seats.next_step(), Some(Step::AddLearner(4, _))));
     seats.voters.append(&mut seats.standbys);
+    assert_eq!(seats.next_step(), Some(Step::Demote(3)));
+}
+
+#[test]
+fn zones_take_precedence_over_hosts() {
+    let place = |id, zone: &str, host: &str| {
+        let mut replica = Candidate { host: Some(host.into()), ..candidate(id, Health::Good) };
+        replica.node.zone = Some(zone.into());
+        replica
+    };
+    let mut seats = seats(3, &[]);
+    seats.voters = vec![place(1, "east", "x"), place(2, "east", "x"), place(3, "west", "y")];
+    seats.standbys.push(place(4, "west", "y"));
+    assert_eq!(seats.next_step(), None);
+    seats.standbys.push(place(5, "east", "z"));
+    assert!(matches!(seats.next_step(), Some(Step::AddLearner(5, _))));
+    seats.standbys.push(place(6, "north", "x"));
+    assert!(matches!(seats.next_step(), Some(Step::AddLearner(6, _))));
+    seats.voters.extend(seats.standbys.pop());
+    assert_eq!(seats.next_step(), Some(Step::Demote(2)));
+}
+
+#[test]
+fn voter_on_probation_loses_its_seat_only_if_its_replacement_has_begun() {
+    let mut seats = seats(3, &[Health::Good; 3]);
+    seats.voters[2].disk = DiskState::OnProbation;
+    seats.standbys.push(candidate(4, Health::Good));
+    assert_eq!(seats.next_step(), None);
+    seats.learners.push(4);
+    assert_eq!(seats.next_step(), Some(Step::Promote(4)));
+    seats.voters.append(&mut seats.standbys);
+    seats.learners.clear();
     assert_eq!(seats.next_step(), Some(Step::Demote(3)));
 }
 

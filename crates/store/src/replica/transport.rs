@@ -91,6 +91,9 @@ impl Peer {
     ) -> Result<Response, Unreachable<Types>> {
         let member = self.cx.network().peers.reachable(self.id, self.cx.now()).map(|r| r.member);
         let member = member.ok_or_else(|| unreachable("it is silent"))?;
+        if self.cx.network().peers.straggles(self.id, self.cx.now()) {
+            return Err(unreachable("its disk has stalled"));
+        }
         self.cx.call(member, lane, request, timeout).await.map_err(|why| unreachable(&why))
     }
 

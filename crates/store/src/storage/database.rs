@@ -31,7 +31,7 @@ use crate::state::{Decoder, Encoder, Snapshot};
 type Table = TableDefinition<'static, u64, &'static [u8]>;
 pub(super) type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
-const FILE: &str = "store.redb";
+pub(super) const FILE: &str = "store.redb";
 const RECORDS: Table = TableDefinition::new("rgroups.records");
 const LOG: Table = TableDefinition::new("rgroups.log");
 /// The chunks of the current snapshot and of the next one, which alternate between these tables.
@@ -189,6 +189,10 @@ impl Database {
         if is_new {
             sync_directory(&path.join(".."))?;
         }
+        #[cfg(target_os = "linux")]
+        for (name, file) in [(FILE, &file), (journal::FILE, &journal)] {
+            super::reopening::reload_cache(file).map_err(|error| format!("{name}: {error}"))?;
+        }
         for _ in 0..OPEN_ATTEMPTS {
             if let Some(redb) = open_redb(FileBackend::new(file.try_clone()?))? {
                 let journal = Box::new(FileBackend::new(journal));
@@ -296,10 +300,11 @@ impl Database {
             match write {
                 Write::Append(entries) => changes.entries.extend_from_slice(entries),
                 Write::Vote(vote) => changes.vote = Some(*vote),
+                Write::Probe => {}
                 _ => return Ok(false),
             }
         }
-        Ok(changes.is_empty() || self.journal.try_append(changes)?)
+        Ok(writes.is_empty() || self.journal.try_append(changes)?)
     }
 
     /// Moves the journal's changes to redb, and applies `writes` in the same transaction.
@@ -356,7 +361,7 @@ impl Database {
                         write_backup(directory, "retired", snapshot)?;
                     }
                 }
-                Write::Close => {}
+                Write::Close | Write::Probe => {}
             }
         }
         set(GENERATION, &encode_record(&self.journal.next_generation()))?;

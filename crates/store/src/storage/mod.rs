@@ -4,6 +4,7 @@
 mod database;
 mod journal;
 mod quarantine;
+mod reopening;
 #[cfg(feature = "testing")]
 mod simulated;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::database::Database;
 pub(crate) use self::quarantine::quarantine;
+pub(crate) use self::reopening::check_space;
 #[cfg(feature = "testing")]
 pub use self::simulated::SimulatedDisk;
 pub(crate) use self::timer::SyncTimer;
@@ -69,6 +71,8 @@ pub(crate) enum Write {
     /// Keeps a backup of a store that the replica gives up.
     Retire(Snapshot),
     Close,
+    /// Changes nothing, but makes the disk write and sync.
+    Probe,
 }
 
 type Job = (Vec<Write>, oneshot::Sender<()>);

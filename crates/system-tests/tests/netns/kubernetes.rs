@@ -39,6 +39,7 @@ fn start(
             Some("metadata.name") => format!("rgroups-{index}"),
             Some("metadata.namespace") => NAMESPACE.to_owned(),
             Some("status.podIP") => format!("10.77.0.{host}"),
+            Some("spec.nodeName") => format!("node-{host}"),
             Some(other) => panic!("unknown field {other}"),
         };
         env.push((text(&variable["name"]).to_owned(), value));

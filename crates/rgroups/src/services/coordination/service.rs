@@ -13,6 +13,7 @@ use rgroups_core::types::capabilities::{self, STORE_REPLICA};
 use rgroups_core::{AppEvent, ServiceRequest, Time, Uuid};
 use rgroups_store::{self as store, Hold, LockLoss, Notice, Store, ViewMember, WatchId};
 
+use super::health::{VoterWarnings, log_storage_faults};
 use super::{StoreRole, StoreStatus};
 use crate::driver::Service;
 use crate::driver::command_queue::{Caller, Request};
@@ -25,8 +26,8 @@ use crate::{Address, Availability, ConnectError, MemberReport, NotReady};
 
 /// How long a join waits for the member to become ready. It succeeds regardless.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a store may run with fewer voters than it should before a warning.
-const SHORTAGE_GRACE: Duration = Duration::from_secs(15);
+/// The same for an operator's tool, which must also work on a store that elects no leader.
+const TOOL_JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum interval of warnings about malformed datagrams.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -59,8 +60,7 @@ pub(super) struct State {
     phase: Phase,
     /// Where the loss of each lock is reported.
     guards: BTreeMap<Hold, Arc<Watch<Option<LockLoss>>>>,
-    /// When a lasting shortage of voters is reported; `Time::MAX` once it has been.
-    shortage_due: Option<Time>,
+    voter_warnings: VoterWarnings,
     next_warning: Time,
 }
 
@@ -167,20 +167,28 @@ impl StoreService {
         self.host.state.wait_for(outcome).await
     }
 
-    /// Waits until this member is ready, or cannot become so without other members.
-    pub(crate) async fn joined(&self) {
+    /// Waits until this member is ready, or cannot become so without other members or a repair.
+    pub(crate) async fn joined(&self, is_tool: bool) {
         let is_decided = |state: &mut State| {
             let is_blocked = matches!(
                 state.status.availability,
                 Availability::Founding | Availability::NoQuorum
             );
-            (state.is_closed() || state.status.is_ready || is_blocked).then_some(())
+            let is_broken = state.status.storage_fault().is_some();
+            (state.is_closed() || state.status.is_ready || is_blocked || is_broken).then_some(())
         };
         let clock = self.host.shared.clock;
-        clock.timeout_at(clock.now() + JOIN_TIMEOUT, self.host.state.wait_for(is_decided)).await;
+        let timeout = if is_tool { TOOL_JOIN_TIMEOUT } else { JOIN_TIMEOUT };
+        clock.timeout_at(clock.now() + timeout, self.host.state.wait_for(is_decided)).await;
     }
 
-    pub(super) fn status(&self) -> StoreStatus {
+    /// Returns the sync time of this member's disk, or zero without a data directory.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.store.metrics().sync_time
+    }
+
+    pub(crate) fn status(&self) -> StoreStatus {
         self.host.state.borrow().status.clone()
     }
 
@@ -207,12 +215,9 @@ impl StoreHost {
         let shared = &self.shared;
         let is_available = status.availability == Availability::Available;
         shared.lacks_quorum.store(self.requires_quorum && !is_available, Ordering::Relaxed);
-        let before = self.state.modify(|state| {
-            let is_short = is_available && status.reachable_voters() < status.target_voters;
-            let due = state.shortage_due.unwrap_or(shared.clock.now() + SHORTAGE_GRACE);
-            state.shortage_due = is_short.then_some(due);
-            std::mem::replace(&mut state.status, status.clone())
-        });
+        let before =
+            self.state.modify(|state| std::mem::replace(&mut state.status, status.clone()));
+        log_storage_faults(shared, &before, &status);
         if status.state_losses > before.state_losses {
             log!(warn, shared, code = "RG0923";
                 "another store has replaced the previous one: acknowledged updates of counters and \
@@ -229,15 +234,9 @@ impl StoreHost {
         }
     }
 
-    /// Makes the leader warn once about a lasting shortage of voters.
-    fn check_shortage(&self) {
-        let mut state = self.state.borrow();
-        if state.shortage_due.is_some_and(|due| due <= self.shared.clock.now())
-            && state.status.leader == Some(self.shared.local)
-        {
-            state.shortage_due = Some(Time(u64::MAX));
-            log!(warn, self.shared, code = "RG0921"; "{}", state.status);
-        }
+    fn check_voters(&self) {
+        let state = &mut *self.state.borrow();
+        state.voter_warnings.check(&self.shared, &state.status);
     }
 }
 
@@ -286,7 +285,7 @@ impl store::Host for StoreHost {
                 Err(reason) => state.phase = Phase::Failed(reason),
             }),
             Notice::Status(status) => self.set_status(StoreStatus::from_store(status)),
-            Notice::Tick => self.check_shortage(),
+            Notice::Tick => self.check_voters(),
             Notice::Lease(until) => self.lease.store((Time::ZERO + until).0, Ordering::Release),
             Notice::LockLost(hold, why) => {
                 let guard = self.state.borrow().guards.remove(&hold);
@@ -303,6 +302,10 @@ impl store::Host for StoreHost {
             Notice::Disputed(why) => log!(error, shared, code = "RG0961";
                 "this member's copy of the store may be corrupt: {why}, and no majority of the \
                  voters agrees with either"
+            ),
+            Notice::CloseIncomplete => log!(warn, shared, code = "RG0950";
+                "this member stops without waiting for its disk; the data directory stays locked \
+                 until the disk responds"
             ),
             Notice::HandoverIncomplete => log!(warn, shared, code = "RG0921";
                 "this voter stops before its handover is complete, so the store may lose its \
@@ -374,10 +377,12 @@ impl Service for StoreService {
             locks_held: metrics.locks_held,
             locks_lost: metrics.locks_lost,
         });
+        report.not_ready.extend(status.storage_fault());
         report.not_ready.extend(match status.availability {
             _ if self.host.state.borrow().phase == Phase::Stopped => Some(NotReady::NoQuorum),
             _ if status.is_ready => None,
             Availability::NoQuorum | Availability::Founding => Some(NotReady::NoQuorum),
+            _ if status.storage_fault().is_some() => None,
             Availability::Synchronizing | Availability::Available => Some(NotReady::AwaitingState),
         });
     }

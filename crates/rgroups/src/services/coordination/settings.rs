@@ -24,9 +24,11 @@ struct StoreSettings {
 impl Extension for StoreSettings {
     fn configure(&self, config: &mut crate::Config, cluster: &str) -> Result<(), ConnectError> {
         let checked = match self.config.replica {
-            Some(_) if !self.has_voters => Err("data_dir, founders, zone, store_quota and \
+            Some(_) if !self.has_voters => {
+                Err("data_dir, founders, zone, host_id, store_quota and \
                  recover_after apply only to a replica; call voters too"
-                .to_owned()),
+                    .to_owned())
+            }
             _ => self.config.check(),
         };
         checked.map_err(|reason| ConnectError::Store { cluster: cluster.into(), reason })?;
@@ -36,8 +38,13 @@ impl Extension for StoreSettings {
     }
 
     fn start(&self, owner: &Arc<Owner>, seed: u64) -> Result<(), ConnectError> {
-        #[cfg_attr(not(feature = "testing"), expect(unused_mut))]
         let mut config = self.config.clone();
+        // A cluster on loopback is for development, and needs no warning that it has only one host.
+        if let Some(replica) = &mut config.replica
+            && !owner.shared.ip.is_loopback()
+        {
+            replica.host.get_or_insert_with(|| owner.shared.ip.to_string());
+        }
         #[cfg(feature = "testing")]
         if let crate::driver::runtime::Spawner::Simulated(host) = &owner.shared.tasks
             && let Some(replica) = &mut config.replica
@@ -56,8 +63,9 @@ impl Extension for StoreSettings {
 
     fn readiness(&self, shared: &Shared) -> Option<Wait> {
         let store = shared.services.get::<StoreService>()?;
+        let is_tool = shared.local.is_administrative() && !self.has_voters;
         Some(Box::pin(async move {
-            store.joined().await;
+            store.joined(is_tool).await;
             Ok(())
         }))
     }
@@ -116,10 +124,20 @@ impl ChannelBuilder {
         self.with_replica(|replica| replica.founders = Founders::Named(names))
     }
 
-    /// Declares this replica's failure domain. The voters are spread over as many as possible.
-    /// Default: none.
+    /// Declares this replica's failure domain. The voters are spread over as many zones as possible,
+    /// and then over [hosts](Self::host_id). Default: none.
     pub fn zone(self, zone: impl Into<String>) -> Self {
         self.with_replica(|replica| replica.zone = Some(zone.into()))
+    }
+
+    /// Names the machine on which this replica runs, in 1 to 255 bytes. The voters are spread over as
+    /// many machines as their [zones](Self::zone) allow. Default: the member's IP address, unless that
+    /// is a loopback address.
+    ///
+    /// Set it where the replicas on one machine have different addresses, as containers do. In
+    /// Kubernetes, pass the name of the node.
+    pub fn host_id(self, id: impl Into<String>) -> Self {
+        self.with_replica(|replica| replica.host = Some(id.into()))
     }
 
     /// Limits the size of the store, in bytes. Each map entry and counter counts with its key, its value
@@ -148,6 +166,8 @@ impl ChannelBuilder {
 
     /// Sets the time scale of the store's failure detection. A silent leader is replaced after three to
     /// four times this. At least 100 ms, and more than five round trips. Default: 500 ms.
+    ///
+    /// A disk has stalled if a sync takes ten times this.
     ///
     /// Use the same value on all members. Implies [`Self::store_client`].
     pub fn election_timeout(self, timeout: Duration) -> Self {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use rgroups_store::{self as store, AdminError, CopyReport, DEFAULT_TIMEOUT, Execute, MAX_VOTERS};
 
@@ -12,7 +13,7 @@ use super::{CoordinationError, CoordinationErrorKind as Kind, StoreId, StoreRole
 use crate::codec::printable;
 use crate::types::names::Named;
 use crate::watch::{Listener, stream};
-use crate::{Address, Availability, Channel, coop};
+use crate::{Address, Availability, Channel, NotReady, coop};
 
 /// The state of the store behind locks, elections, counters and maps, as one member knows it.
 ///
@@ -39,6 +40,11 @@ pub struct StoreStatus {
     pub corrupt_replicas: Vec<String>,
     /// The names of the replicas whose states differ, while no majority shows which one is damaged.
     pub disputed_replicas: Vec<String>,
+    /// The names of the reachable replicas whose disk has stalled: its [sync time](Voter::sync_time)
+    /// exceeds ten [election timeouts](crate::ChannelBuilder::election_timeout).
+    pub stalled_replicas: Vec<String>,
+    /// Whether this member is one of the [stalled replicas](Self::stalled_replicas).
+    pub is_storage_stalled: bool,
     /// The part of this member.
     pub role: StoreRole,
     /// Identifies this member's latest session. When it changes, the member has lost its locks and its
@@ -46,7 +52,8 @@ pub struct StoreStatus {
     pub session: Option<u64>,
     /// How often this member has moved to another store, which may lack acknowledged updates.
     pub state_losses: u64,
-    /// Whether the store is available and this member, if it is needed as a voter, has copied it.
+    /// Whether the store is available and this member, if it is needed as a voter, has copied it. A
+    /// replica whose storage has failed or stalled is not ready.
     pub is_ready: bool,
 }
 
@@ -62,8 +69,17 @@ pub struct Voter {
     pub zone: Option<String>,
     /// Whether it has a data directory.
     pub is_durable: bool,
-    /// Whether this member currently hears from it.
+    /// Whether this member currently hears from it, and its storage has neither failed nor stalled.
     pub is_reachable: bool,
+    /// Its [host](crate::ChannelBuilder::host_id). `None` if it has none, or if this member has never
+    /// heard from it.
+    pub host: Option<String>,
+    /// How long its disk took to write and sync the last batch, or the age of the batch in progress if
+    /// that is longer. `None` if it has no data directory, has failed or is silent.
+    pub sync_time: Option<Duration>,
+    /// The number of committed log entries that it has not confirmed to the leader. An entry holds one
+    /// or more operations. `None` without a leader.
+    pub lag: Option<u64>,
 }
 
 /// The copy that a backup has read, or that a restore or a recovery has created.
@@ -86,12 +102,15 @@ impl StoreStatus {
             store::Availability::NoQuorum => Availability::NoQuorum,
             store::Availability::Available => Availability::Available,
         };
-        let voter = |store::Voter { name, member, zone, is_durable, is_reachable }| Voter {
-            name,
-            member: member.map(Address),
-            zone,
-            is_durable,
-            is_reachable,
+        let voter = |voter: store::Voter| Voter {
+            name: voter.name,
+            member: voter.member.map(Address),
+            zone: voter.zone,
+            is_durable: voter.is_durable,
+            is_reachable: voter.is_reachable,
+            host: voter.host,
+            sync_time: voter.sync_time,
+            lag: voter.lag,
         };
         Self {
             availability,
@@ -103,6 +122,8 @@ impl StoreStatus {
             failed_replicas: status.failed_replicas,
             corrupt_replicas: status.corrupt_replicas,
             disputed_replicas: status.disputed_replicas,
+            stalled_replicas: status.stalled_replicas,
+            is_storage_stalled: status.is_storage_stalled,
             role: status.role,
             session: status.session,
             state_losses: status.state_losses,
@@ -112,6 +133,36 @@ impl StoreStatus {
 
     pub(super) fn reachable_voters(&self) -> u32 {
         self.voters.iter().filter(|voter| voter.is_reachable).count() as u32
+    }
+
+    /// Returns what is wrong with this member's own storage.
+    pub(super) fn storage_fault(&self) -> Option<NotReady> {
+        if self.role == StoreRole::Failed {
+            return Some(NotReady::StorageFailed);
+        }
+        self.is_storage_stalled.then_some(NotReady::StorageStalled)
+    }
+
+    /// Returns the status without the values that change all the time.
+    fn without_gauges(&self) -> Self {
+        let mut status = self.clone();
+        for voter in &mut status.voters {
+            voter.sync_time = None;
+            voter.lag = None;
+        }
+        status
+    }
+
+    fn write_storage_faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.failed_replicas.is_empty() {
+            let failed = printable(&self.failed_replicas.join(", "));
+            write!(f, "; the storage of {failed} has failed (see RG0929 in the log)")?;
+        }
+        if !self.stalled_replicas.is_empty() {
+            let stalled = printable(&self.stalled_replicas.join(", "));
+            write!(f, "; the disk of {stalled} has stalled")?;
+        }
+        Ok(())
     }
 
     fn names(&self, is_reachable: bool) -> String {
@@ -134,6 +185,15 @@ impl StoreStatus {
                 "no quorum: no replica of the store is reachable; start some with \
                  ChannelBuilder::voters or `rgroups node CLUSTER --voters N`",
             ),
+            Availability::NoQuorum
+                if self.leader.is_some() && count as usize > self.voters.len() / 2 =>
+            {
+                write!(f, "no quorum: the voters {reachable} respond, but commit nothing")?;
+                self.write_storage_faults(f)?;
+                f.write_str(
+                    "; check their disks and links, and their lag in `rgroups store status`",
+                )
+            }
             Availability::NoQuorum => {
                 match self.voters.len() {
                     0 => f.write_str("no quorum: no voter is reachable")?,
@@ -142,9 +202,9 @@ impl StoreStatus {
                         "no quorum: {count} of {all} voters are reachable (missing: {missing})"
                     )?,
                 }
-                if !self.failed_replicas.is_empty() {
-                    let failed = printable(&self.failed_replicas.join(", "));
-                    write!(f, "; the storage of {failed} has failed (see RG0929 in the log)")?;
+                self.write_storage_faults(f)?;
+                if !self.failed_replicas.is_empty() || !self.stalled_replicas.is_empty() {
+                    f.write_str("; a voter resumes by itself once its disk works")?;
                 }
                 f.write_str(
                     "; restart the missing voters or repair the network, or run `rgroups store \
@@ -156,13 +216,17 @@ impl StoreStatus {
             }
             Availability::Synchronizing => {
                 write!(f, "the store has no leader yet (reachable voters: {reachable})")?;
-                if missing.is_empty() { Ok(()) } else { write!(f, " (missing: {missing})") }
+                if !missing.is_empty() {
+                    write!(f, " (missing: {missing})")?;
+                }
+                self.write_storage_faults(f)
             }
             Availability::Available => {
                 write!(f, "the store is available with {count} of {target} voters ({reachable})")?;
                 if !missing.is_empty() {
                     write!(f, " (missing: {missing})")?;
                 }
+                self.write_storage_faults(f)?;
                 if count < target { f.write_str("; start another replica") } else { Ok(()) }
             }
         }
@@ -187,7 +251,8 @@ impl fmt::Display for StoreStatus {
 /// A [`Stream`](futures_core::Stream) of [`StoreStatus`], created by [`Channel::store_statuses`].
 ///
 /// It yields the current status and then each change, and ends when the channel is closed. A slow
-/// reader sees only the newest status.
+/// reader sees only the newest status. A new [sync time](Voter::sync_time) or [lag](Voter::lag) alone
+/// does not count as a change; [`Channel::store_status`] returns their current values.
 #[derive(Debug)]
 pub struct StoreStatuses {
     service: Arc<StoreService>,
@@ -201,11 +266,12 @@ impl StoreStatuses {
             if state.is_closed() {
                 return Some(None);
             }
-            if self.seen.as_ref() == Some(&state.status) {
+            let current = Some(state.status.without_gauges());
+            if self.seen == current {
                 return None;
             }
-            self.seen = Some(state.status.clone());
-            Some(self.seen.clone())
+            self.seen = current;
+            Some(Some(state.status.clone()))
         })
     }
 }

@@ -96,11 +96,45 @@ fn collect(
         let help = "Time that the event loop took to respond to this scrape.";
         scrape.gauge("driver_lag_seconds", help, lag.as_secs_f64())?;
         membership(&scrape, shared, &report)?;
+        #[cfg(feature = "store")]
+        store_health(&scrape, shared)?;
         traffic(&scrape, &report, &inspection)?;
         peers(&scrape, shared, &report)?;
         certificate(&scrape, shared)?;
     }
     Ok(scrape.0)
+}
+
+#[cfg(feature = "store")]
+fn store_health(scrape: &Scrape, shared: &Shared) -> Result<()> {
+    use crate::services::coordination::{StoreRole, StoreService, Voter};
+
+    let Some(service) = shared.services.get::<StoreService>() else { return Ok(()) };
+    let status = service.status();
+    let help = "Duration of this member's last sync, or of a longer one in progress.";
+    scrape.gauge("store_sync_seconds", help, service.sync_time().as_secs_f64())?;
+    let has_failed = status.role == StoreRole::Failed;
+    scrape.gauge("store_storage_failed", "1 if this replica's storage has failed.", has_failed)?;
+    let help = "1 if this replica's disk has stalled.";
+    scrape.gauge("store_storage_stalled", help, status.is_storage_stalled)?;
+    let help = "0 if the failure of one host or zone would leave no majority of the voters.";
+    scrape.gauge("store_voters_spread", help, status.placement_warning().is_none())?;
+
+    let mut named = BTreeMap::new();
+    for (index, voter) in status.voters.iter().enumerate() {
+        // A voter and its replacement can have the same name.
+        let name = crate::codec::printable(&voter.name);
+        let label = if named.contains_key(&name) { format!("{name} {index}") } else { name };
+        named.insert(label, voter);
+    }
+    let family = |description, value: fn(&Voter) -> Option<f64>| {
+        let series = named.iter().filter_map(|(name, v)| Some(([name.as_str()], value(v)?)));
+        scrape.gauges(description, ["voter"], series)
+    };
+    let help = "Committed log entries that the voter lacks.";
+    family(("store_voter_lag_entries", help), |voter| Some(voter.lag? as f64))?;
+    let help = "Duration of the voter's last sync, or of a longer one in progress.";
+    family(("store_voter_sync_seconds", help), |voter| Some(voter.sync_time?.as_secs_f64()))
 }
 
 fn certificate(scrape: &Scrape, shared: &Shared) -> Result<()> {
@@ -132,7 +166,7 @@ fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result
     let is_available = store.availability == Availability::Available;
     scrape.gauge("store_available", "1 if this member can use the store.", is_available)?;
     scrape.gauge("store_voters", "Voters of the store.", store.voters)?;
-    scrape.gauge("store_reachable_voters", "Voters that respond.", store.reachable_voters)?;
+    scrape.gauge("store_reachable_voters", "Voters that can sync.", store.reachable_voters)?;
     scrape.gauge("store_target_voters", "Voters that the store keeps.", store.target_voters)?;
     scrape.gauge("store_is_voter", "1 if this member is a voter.", store.is_voter)?;
     scrape.gauge("store_is_leader", "1 if this member leads the store.", store.is_leader)?;

@@ -89,7 +89,7 @@ impl Health {
     }
 
     /// Returns whether the member is in the group, has its state, has a quorum if it needs one, can
-    /// run its RPC handlers, and is not shutting down.
+    /// run its RPC handlers, has working storage if it is a replica, and is not shutting down.
     pub fn is_ready(&self) -> bool {
         self.0.is_empty()
     }

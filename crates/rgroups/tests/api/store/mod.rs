@@ -4,6 +4,7 @@ mod corruption;
 mod directories;
 mod faults;
 mod founding;
+mod health;
 mod listings;
 mod lost_counters;
 mod maps;

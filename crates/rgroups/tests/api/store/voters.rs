@@ -67,14 +67,14 @@ fn standby_replaces_a_voter_whose_disk_fails() {
             let mut nodes: [Node; 4] = replicas(&net, durable).await;
             nodes.swap(0, failing);
             let [victim, b, c, standby] = nodes;
-            let (loads, began) = ([Load::start(&victim), Load::start(&b)], net.elapsed());
+            let (load, began) = (Load::start(&b), net.elapsed());
             victim.host.set_disk_full(true);
             until(|| voters_are(&victim, &[&b, &c, &standby])).await;
             assert!(net.elapsed() - began < secs(5), "{:?}", net.elapsed() - began);
             assert_eq!(role(&victim), StoreRole::Failed);
-            for load in loads {
-                load.finish().await;
-            }
+            assert!(!status(&victim).is_ready);
+            write(&victim, 1, 1).await;
+            load.finish().await;
         });
     }
 }

@@ -72,7 +72,9 @@ fn has_witnesses(cx: &Context, recipient: NodeId) -> bool {
     let peers = &cx.network().peers;
     let Some(own) = peers.own().replica.as_ref().and_then(|own| own.copy()) else { return false };
     let others = own.voters.iter().filter(|seat| seat.id != recipient);
-    let witnesses = others.filter(|seat| peers.reachable(seat.id, cx.now()).is_some());
+    let witnesses = others
+        .filter_map(|seat| peers.reachable(seat.id, cx.now()))
+        .filter(|live| !live.info.has_stalled());
     witnesses.count() >= quorum(own.voters.len())
 }
 
