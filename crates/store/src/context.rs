@@ -8,11 +8,12 @@ use std::time::Duration;
 use rgroups_wire::Uuid;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::client::WatchProgress;
 use crate::engine::Input;
 use crate::message::{Lane, Message, ReplicaInfo, Request, Response};
 use crate::network::Network;
 use crate::storage::SyncTimer;
-use crate::{Config, Host, Metrics, Notice, Time, lock};
+use crate::{Config, Host, Metrics, Notice, Status, Time, lock};
 
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -20,6 +21,9 @@ pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) metrics: Mutex<Metrics>,
+    /// The status that was last reported.
+    pub(crate) status: Mutex<Status>,
+    pub(crate) watch_progress: Arc<Mutex<WatchProgress>>,
     network: Mutex<Network>,
     calls: Mutex<Calls>,
     inputs: mpsc::UnboundedSender<Input>,
@@ -55,6 +59,8 @@ impl Context {
             config,
             host,
             metrics: Mutex::default(),
+            status: Mutex::default(),
+            watch_progress: Arc::default(),
             calls: Mutex::default(),
             inputs,
             will_flush: AtomicBool::new(false),

@@ -6,16 +6,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use rgroups_wire::Uuid;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::client::{Caller, ClientInput};
+use crate::client::{Caller, ClientInput, SharedStage};
 use crate::context::Context;
 use crate::engine::{Engine, Input};
 use crate::{
     Acquire, Config, DEFAULT_TIMEOUT, Execute, Failure, Hold, Host, Metrics, Outcome, Update,
     ViewMember, Watch, WatchId, lock, runtime,
 };
+
+/// How long after its deadline a caller waits for the store's own report, whose status is more recent.
+const TIMEOUT_GRACE: Duration = Duration::from_millis(20);
 
 /// One member's access to the store.
 #[derive(Debug)]
@@ -81,8 +85,18 @@ impl Store {
     ) -> Result<T, Failure> {
         let (reply, result) = oneshot::channel();
         let deadline = timeout.and_then(|timeout| self.cx.now().checked_add(timeout));
-        self.cx.submit(Input::Client(input(Caller { reply, deadline })));
-        result.await.unwrap_or(Err(Failure::Closed))
+        let stage = SharedStage::default();
+        self.cx.submit(Input::Client(input(Caller { reply, deadline, stage: stage.clone() })));
+        let Some(deadline) = deadline else { return result.await.unwrap_or(Err(Failure::Closed)) };
+        let timer = self.cx.host.sleep_until(deadline.saturating_add(TIMEOUT_GRACE));
+        match select(result, timer).await {
+            Either::Left((result, _)) => result.unwrap_or(Err(Failure::Closed)),
+            // A task that has exhausted its budget is not given a result that has arrived.
+            Either::Right(((), mut result)) => result.try_recv().unwrap_or_else(|_| {
+                let status = lock(&self.cx.status).clone();
+                Err(stage.abandon(status))
+            }),
+        }
     }
 
     /// Executes an operation.
@@ -119,7 +133,10 @@ impl Store {
         timeout: Option<Duration>,
     ) -> Result<u64, Failure> {
         let timeout = timeout.or((!request.wait).then_some(DEFAULT_TIMEOUT));
-        self.request(timeout, |caller| ClientInput::Acquire(hold, request, caller)).await
+        let result =
+            self.request(timeout, |caller| ClientInput::Acquire(hold, request, caller)).await;
+        // The grant may have crossed the timeout.
+        result.inspect_err(|_| self.release(hold))
     }
 
     /// Releases a grant or withdraws its request, without waiting.
@@ -141,6 +158,12 @@ impl Store {
         let id = WatchId(self.next_id());
         self.cx.submit(Input::Client(ClientInput::Watch(id, watch, Box::new(sink))));
         id
+    }
+
+    /// Returns a revision up to which the sink of a watch has been given all changes. The revision of
+    /// its last update may be higher.
+    pub fn watch_progress(&self, id: WatchId) -> Option<u64> {
+        lock(&self.cx.watch_progress).of(id)
     }
 
     /// Ends a watch.

@@ -1,6 +1,7 @@
 //! What the store needs from the member that runs it.
 
 use std::fmt::Debug;
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +22,10 @@ pub trait Host: Debug + Send + Sync {
 
     /// Returns a monotonic time that includes suspends of the machine.
     fn now(&self) -> Duration;
+
+    /// Waits until this [time](Host::now). The future works in any executor, and does not depend on
+    /// the thread that runs the store.
+    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
     /// Returns the wall-clock time in microseconds since 1970.
     fn wall_clock(&self) -> u64;

@@ -290,6 +290,8 @@ pub(crate) enum ToClient {
     Farewell,
     /// The connection does not exist.
     Disconnected,
+    /// The watches that have had an update on this connection have all changes up to this revision.
+    Progress(u64),
 }
 
 /// A call to a replica.

@@ -33,9 +33,7 @@ const WITH_PROCESSES: &[Entry] = &[
     (Tcp, LargeMessage, &[Lock]),
     (Tcp, FrozenMember, &[StoreWrite]),
     (Tcp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
-    (Tcp, Watches, &[Lock, StoreWrite]),
     (Udp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
-    (Udp, Watches, &[Lock, StoreWrite]),
 ];
 
 /// Returns the victims that fail in virtual time.

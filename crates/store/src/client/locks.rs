@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Caller, Client, StatusTracker, select};
+use super::{Caller, Client, Stage, StatusTracker, select};
 use crate::message::ToLeader;
 use crate::state::{Operation, RequestId};
 use crate::{Acquire, CheckScope, Failure, Hold, LockLoss, Notice, Outcome, Rejection, Time};
@@ -26,14 +26,12 @@ pub(super) struct Lease {
     pub(super) renew_at: Time,
     /// The granted requests that wait for a fresh lease, with their tokens.
     granted: BTreeMap<RequestId, u64>,
-    /// Whether a lock may be in the state `Held`.
-    covers_locks: bool,
 }
 
 impl Lease {
     pub(super) fn new(length: Duration) -> Self {
         let (until, renew_at) = (Time::ZERO, Time::ZERO);
-        Self { length, until, renew_at, granted: BTreeMap::new(), covers_locks: false }
+        Self { length, until, renew_at, granted: BTreeMap::new() }
     }
 
     /// Returns whether enough of the lease remains to hand a lock to the application.
@@ -46,11 +44,11 @@ impl Lease {
 pub(super) struct Lock {
     hold: Hold,
     request: Acquire,
-    pub(super) state: LockState,
+    state: LockState,
 }
 
 #[derive(Debug)]
-pub(super) enum LockState {
+enum LockState {
     /// The application waits for the grant, or for a fresh lease.
     Waiting(Caller<u64>),
     Held,
@@ -86,6 +84,7 @@ impl Client {
 
     fn remove_lock(&mut self, id: RequestId) -> Option<Lock> {
         let lock = self.locks.remove(&id)?;
+        self.locks_held -= u64::from(matches!(lock.state, LockState::Held));
         self.holds.remove(&lock.hold);
         self.lease.granted.remove(&id);
         Some(lock)
@@ -134,9 +133,16 @@ impl Client {
         }
     }
 
+    pub(super) fn note_queued(&self, id: RequestId) {
+        if let Some(Lock { state: LockState::Waiting(caller), .. }) = self.locks.get(&id) {
+            caller.stage.advance(Stage::Queued);
+        }
+    }
+
     pub(super) fn grant(&mut self, id: RequestId, token: Option<u64>) {
         match (self.locks.get(&id).map(|lock| &lock.state), token) {
-            (Some(LockState::Waiting(_)), Some(token)) => {
+            (Some(LockState::Waiting(caller)), Some(token)) => {
+                caller.stage.advance(Stage::Pending);
                 self.lease.granted.insert(id, token);
             }
             (Some(_), None) => self.end_lock(id, Failure::Rejected(Rejection::Held)),
@@ -171,7 +177,7 @@ impl Client {
     }
 
     pub(super) fn renew(&mut self, now: Time) {
-        if !self.is_connected() || now < self.lease.renew_at {
+        if !self.has_connection() || now < self.lease.renew_at {
             return;
         }
         let needs_lease = !self.locks.is_empty();
@@ -203,7 +209,7 @@ impl Client {
                 && let LockState::Waiting(caller) =
                     std::mem::replace(&mut lock.state, LockState::Held)
             {
-                self.lease.covers_locks = true;
+                self.locks_held += 1;
                 caller.complete(Ok(token));
             }
         }
@@ -211,7 +217,7 @@ impl Client {
 
     /// Gives up the held locks if the lease has expired.
     pub(crate) fn expire_locks(&mut self, now: Time) {
-        if now < self.lease.until || !std::mem::take(&mut self.lease.covers_locks) {
+        if now < self.lease.until || std::mem::take(&mut self.locks_held) == 0 {
             return;
         }
         let release_at = now + self.lease.length;
@@ -241,11 +247,12 @@ impl Client {
     /// Panics if the locks contradict each other or the lease. Call it after [`Client::advance`].
     pub(crate) fn check_invariants(&self, scope: CheckScope, now: Time) {
         assert_eq!(self.holds.len(), self.locks.len(), "a hold has no lock");
+        let held = self.locks.values().filter(|lock| matches!(lock.state, LockState::Held));
+        assert_eq!(self.locks_held, held.count() as u64, "the held locks are miscounted");
         for (id, lock) in &self.locks {
             assert_eq!(self.holds.get(&lock.hold), Some(id), "a lock has no hold");
             if let LockState::Held = lock.state {
                 assert!(now < self.lease.until, "a lock is held without a lease");
-                assert!(self.lease.covers_locks, "a held lock would outlast the lease");
             }
             if let Some(deadline) = lock.deadline() {
                 let is_scheduled = self.next_expiry.is_some_and(|at| at <= deadline);

@@ -5,6 +5,7 @@
 //! results. The messages of a *connection* arrive in order and without loss; whenever that is in
 //! doubt, the client opens a new one.
 
+mod caller;
 mod locks;
 mod status;
 mod watches;
@@ -14,10 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rgroups_wire::Uuid;
-use tokio::sync::oneshot;
 
-use self::locks::{Lease, Lock, LockState};
+use self::caller::Stage;
+pub(crate) use self::caller::{Caller, SharedStage};
+use self::locks::{Lease, Lock};
 pub(crate) use self::status::StatusTracker;
+pub(crate) use self::watches::WatchProgress;
 use self::watches::{Sink, Watches};
 use crate::context::Context;
 use crate::message::{Lane, Message, ToClient, ToLeader, encoded_len};
@@ -31,19 +34,8 @@ use crate::{
 const WINDOW_BYTES: usize = 1_000_000;
 /// The bytes that each request adds to the window, in addition to its encoding.
 const REQUEST_OVERHEAD: usize = 500;
-
-/// An operation's caller.
-#[derive(Debug)]
-pub(crate) struct Caller<T> {
-    pub(crate) reply: oneshot::Sender<Result<T, Failure>>,
-    pub(crate) deadline: Option<Time>,
-}
-
-impl<T> Caller<T> {
-    fn complete(self, result: Result<T, Failure>) {
-        let _ = self.reply.send(result);
-    }
-}
+/// How often the timeout for opening a connection doubles, at most.
+const MAX_CONNECT_DOUBLINGS: u32 = 4;
 
 pub(crate) enum ClientInput {
     Execute(Execute, Caller<Outcome>),
@@ -62,6 +54,9 @@ enum Link {
     /// `Hello` was sent at this time.
     Connecting(Target, Time),
     Up(Target),
+    /// The leader is silent, and no other is known. It gets no new requests, but the connection
+    /// stays, because a new one takes several round trips from the lease.
+    Suspended(Target),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +83,8 @@ pub(crate) struct Client {
     link: Link,
     /// The number of the latest connection.
     connection: u64,
+    /// The number of connections in a row that did not open in time.
+    connect_timeouts: u32,
     /// The first store that this member has heard of, or the one of its latest session.
     store: Option<StoreId>,
     session: Option<SessionId>,
@@ -106,6 +103,7 @@ pub(crate) struct Client {
     /// The counters that this member has used, and whether it has yet to report their loss.
     counters: BTreeMap<String, bool>,
     state_losses: u64,
+    locks_held: u64,
     locks_lost: u64,
 }
 
@@ -113,10 +111,12 @@ impl Client {
     pub(crate) fn new(cx: Arc<Context>) -> Self {
         Self {
             lease: Lease::new(cx.config.lease),
+            watches: Watches::new(Arc::clone(&cx.watch_progress)),
             cx,
             phase: Phase::Open,
             link: Link::Down,
             connection: 0,
+            connect_timeouts: 0,
             store: None,
             session: None,
             last_id: 0,
@@ -125,15 +125,20 @@ impl Client {
             locks: BTreeMap::new(),
             holds: BTreeMap::new(),
             next_expiry: None,
-            watches: Watches::default(),
             counters: BTreeMap::new(),
             state_losses: 0,
+            locks_held: 0,
             locks_lost: 0,
         }
     }
 
     fn is_connected(&self) -> bool {
         matches!(self.link, Link::Up(_))
+    }
+
+    /// Returns whether a connection is open, even to a silent leader.
+    fn has_connection(&self) -> bool {
+        matches!(self.link, Link::Up(_) | Link::Suspended(_))
     }
 
     pub(crate) fn has_left(&self) -> bool {
@@ -143,15 +148,16 @@ impl Client {
     fn target(&self) -> Option<Target> {
         match self.link {
             Link::Down => None,
-            Link::Connecting(target, _) | Link::Up(target) => Some(target),
+            Link::Connecting(target, _) | Link::Up(target) | Link::Suspended(target) => {
+                Some(target)
+            }
         }
     }
 
     fn metrics(&self) -> Metrics {
-        let held = self.locks.values().filter(|lock| matches!(lock.state, LockState::Held));
         Metrics {
             pending_requests: self.requests.len() as u64,
-            locks_held: held.count() as u64,
+            locks_held: self.locks_held,
             locks_lost: self.locks_lost,
             ..Metrics::default()
         }
@@ -163,17 +169,30 @@ impl Client {
         }
     }
 
-    fn send_if_connected(&self, message: ToLeader) {
-        if self.is_connected() {
-            self.send(Some(Lane::Data), message);
+    fn send_if_connected(&self, lane: Lane, message: ToLeader) {
+        if self.has_connection() {
+            self.send(Some(lane), message);
         }
     }
 
     /// Connects to the current leader of `store`.
     pub(crate) fn follow(&mut self, store: Option<StoreId>, leader: Option<Target>, now: Time) {
         self.store = self.store.or(store);
+        if let Link::Up(target) | Link::Suspended(target) = self.link {
+            if leader == Some(target) {
+                self.link = Link::Up(target);
+                return;
+            }
+            if leader.is_none() && self.cx.network().peers.is_silent(target.0, now) {
+                self.link = Link::Suspended(target);
+                return;
+            }
+        }
+        // Opening a connection takes a commit, which may be slow.
+        let factor = 3 << self.connect_timeouts.min(MAX_CONNECT_DOUBLINGS);
         let has_timed_out = matches!(self.link, Link::Connecting(_, since)
-            if now > since + self.cx.config.silence() * 3);
+            if now > since + self.cx.config.silence() * factor);
+        self.connect_timeouts += u32::from(has_timed_out);
         if leader == self.target() && !has_timed_out {
             return;
         }
@@ -204,13 +223,13 @@ impl Client {
             },
             ClientInput::Release(hold, caller) => self.release(hold, caller),
             ClientInput::Watch(id, watch, sink) if self.phase == Phase::Open => {
-                self.send_if_connected(ToLeader::Watch(id, watch.clone()));
+                self.send_if_connected(Lane::Bulk, ToLeader::Watch(id, watch.clone()));
                 self.watches.add(id, watch, sink);
             }
             ClientInput::Watch(..) => {}
             ClientInput::Unwatch(id) => {
                 self.watches.remove(id);
-                self.send_if_connected(ToLeader::Unwatch(id));
+                self.send_if_connected(Lane::Bulk, ToLeader::Unwatch(id));
             }
         }
     }
@@ -279,18 +298,20 @@ impl Client {
             }
             ToClient::Farewell if self.phase == Phase::Leaving => self.phase = Phase::Left,
             ToClient::Farewell | ToClient::Disconnected => self.link = Link::Down,
-            _ if !self.is_connected() => {}
+            _ if !self.has_connection() => {}
             ToClient::Response(id, result) => self.respond(id, result),
             ToClient::Grant(id, token) => self.grant(id, token),
             ToClient::Renewed(sent) => self.renewed(sent, now),
             ToClient::Page(id, entries) => self.watches.add_page(id, entries),
             ToClient::Update(id, update) => self.watches.deliver(id, update),
+            ToClient::Progress(revision) => self.watches.advance_to(revision),
         }
     }
 
     fn respond(&mut self, id: RequestId, result: Result<Outcome, Rejection>) {
         let Some(request) = self.dequeue(id) else { return };
         match (request.op, &result) {
+            (Operation::Acquire(_), Ok(_)) => self.note_queued(id),
             (Operation::Acquire(_), Err(why)) => self.end_lock(id, Failure::Rejected(why.clone())),
             (Operation::Execute(Execute::Counter { name, action, .. }), Ok(_)) => {
                 match action {
@@ -318,7 +339,9 @@ impl Client {
         locks: Vec<(RequestId, Option<u64>)>,
     ) {
         self.link = Link::Up(target);
+        self.connect_timeouts = 0;
         self.sent = (0, 0);
+        self.watches.end_connection();
         let is_new_store = self.store.replace(store).is_some_and(|known| known != store);
         let is_new_session = self.session.replace(session) != Some(session) || is_new_store;
         if is_new_store {
@@ -340,7 +363,7 @@ impl Client {
         self.lease.renew_at = Time::ZERO;
         self.reconcile_locks(locks.into_iter().collect(), is_new_session);
         for (id, watch) in self.watches.resume() {
-            self.send(Some(Lane::Data), ToLeader::Watch(id, watch));
+            self.send(Some(Lane::Bulk), ToLeader::Watch(id, watch));
         }
         if self.phase == Phase::Leaving {
             self.send(Some(Lane::Data), ToLeader::Goodbye);
@@ -357,7 +380,7 @@ impl Client {
         self.renew(now);
         self.complete_grants(now);
         self.send_requests();
-        let renewal = self.is_connected().then_some(self.lease.renew_at);
+        let renewal = self.has_connection().then_some(self.lease.renew_at);
         let lease = Some(self.lease.until).filter(|until| *until > now);
         [self.next_expiry, renewal, lease].into_iter().flatten().min()
     }
@@ -395,6 +418,13 @@ impl Client {
                 self.fail(id, Failure::Rejected(Rejection::StateLost));
                 continue;
             }
+            if let Some(caller) = &request.caller
+                && !caller.stage.advance(Stage::Sent(leader))
+            {
+                // The caller has its error already, and does not read this one.
+                self.fail(id, Failure::Closed);
+                continue;
+            }
             request.sent_to = Some(leader);
             self.sent = (id, self.sent.1 + request.size);
             let op = request.op.clone();
@@ -409,12 +439,12 @@ impl Client {
         }
         // Their callers get `Failure::Closed`.
         self.requests.clear();
-        self.watches = Watches::default();
+        self.watches.close();
         // A session that is still being opened holds nothing, and can be left to expire.
         let has_session = self.session.is_some();
         self.phase = if releases_locks && has_session { Phase::Leaving } else { Phase::Left };
         if self.phase == Phase::Leaving {
-            self.send_if_connected(ToLeader::Goodbye);
+            self.send_if_connected(Lane::Data, ToLeader::Goodbye);
         }
     }
 }

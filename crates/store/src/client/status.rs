@@ -129,6 +129,7 @@ impl StatusTracker {
         *lock(&cx.metrics) = metrics;
         if status != self.status {
             self.status = status.clone();
+            *lock(&cx.status) = status.clone();
             cx.host.notify(Notice::Status(status));
         }
     }

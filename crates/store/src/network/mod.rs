@@ -138,6 +138,9 @@ impl Network {
                 if via.is_none() {
                     link.unanswered_since = None;
                     link.via = None;
+                } else if link.unanswered_since.is_some_and(|at| now >= at + self.ping_interval) {
+                    // A relay is used once it has overtaken the direct path, which may only be slow.
+                    link.via = via;
                 }
                 self.peers.update(from, presence);
             }
@@ -193,12 +196,13 @@ impl Network {
             link.pinged_at = Some(now);
             let unanswered_for = now - *link.unanswered_since.get_or_insert(now);
             let is_quiet = self.peers.quiet_for(member, now).is_none_or(|q| q > self.silence / 2);
+            let mut via = link.via;
             if unanswered_for >= self.ping_interval && (link.via.is_none() || is_quiet) {
                 self.relay_turn += 1;
                 let others: Vec<Uuid> = relays.iter().copied().filter(|r| *r != member).collect();
-                link.via = others.get(self.relay_turn % others.len().max(1)).copied();
+                via = others.get(self.relay_turn % others.len().max(1)).copied();
+                link.via = link.via.and(via);
             }
-            let via = link.via;
             let frame = Frame::Ping(self.peers.own().clone());
             self.transmit_via(member, None, &frame);
             if via.is_some() {

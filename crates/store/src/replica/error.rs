@@ -90,6 +90,8 @@ pub(super) enum Refusal {
     QuotaExceeded { quota: u64 },
     #[error(transparent)]
     UnreadableLog(io::Error),
+    #[error("it follows a leader")]
+    HasLeader,
     #[error("it has received a damaged log entry")]
     DamagedEntry,
 }

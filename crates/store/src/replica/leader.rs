@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::ReplicaInput;
 use super::machine::Applied;
 use super::types::{Payload, Raft};
-use super::watchers::Watcher;
+use super::watchers::Watchers;
 use crate::config::MIN_LEASE;
 use crate::context::Context;
 use crate::message::{Lane, Message, ToClient, ToLeader, encode, encoded_len};
@@ -31,8 +31,8 @@ const MIN_PATIENCE: Duration = Duration::from_secs(10);
 const MAX_PROPOSALS: usize = 2;
 /// The size at which an entry ends, in bytes.
 const BATCH_BYTES: usize = 500_000;
-/// The unsent bytes of a client's watches at which they wait.
-const WATCH_BACKLOG: usize = 2_000_000;
+/// The number of sessions that one entry closes, at most. Each removes a slice of objects.
+const CLOSES_PER_BATCH: usize = 4;
 
 /// The end of an operation that the leader has started in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +51,6 @@ struct Connection {
     /// Its last write that has arrived, and its highest request that is applied.
     last_write: RequestId,
     last_applied: RequestId,
-    /// `None` while a watch waits for a barrier.
-    watchers: BTreeMap<WatchId, Option<Watcher>>,
 }
 
 /// Work that waits for a barrier.
@@ -67,6 +65,20 @@ enum Read {
     },
     Renewal(Time),
     Watch(WatchId, Watch),
+}
+
+/// Reads, each with its member and connection.
+type Reads = Vec<(Uuid, u64, Read)>;
+
+impl Read {
+    /// Returns whether it covers a range of entries, whose expired ones it cannot remove by itself.
+    fn is_range(&self) -> bool {
+        match self {
+            Self::Request { op, .. } => op.reads_range(),
+            Self::Watch(_, watch) => matches!(watch, Watch::Map { after: None, .. }),
+            Self::Renewal(_) => false,
+        }
+    }
 }
 
 /// What this epoch knows about a session.
@@ -92,11 +104,17 @@ pub(super) struct Leader {
     connections: BTreeMap<Uuid, Connection>,
     members: BTreeMap<SessionId, Uuid>,
     liveness: BTreeMap<SessionId, Liveness>,
+    watchers: Watchers,
     commands: VecDeque<Command>,
     proposals: usize,
-    /// The work for the next barrier, and for the one in progress, with member and connection.
-    reads: Vec<(Uuid, u64, Read)>,
-    barrier: Vec<(Uuid, u64, Read)>,
+    /// The work for the next barrier, and for those in progress.
+    reads: Reads,
+    barriers: VecDeque<Reads>,
+    /// When the next barrier starts although others are in progress. Waiting for them would add
+    /// their round trips to the age of a lease.
+    next_barrier: Time,
+    /// The reads that wait for the removal of what had expired at the log time of their barrier.
+    awaiting_sweep: VecDeque<(u64, Reads)>,
 }
 
 impl Drop for Leader {
@@ -128,10 +146,13 @@ impl Leader {
             connections: BTreeMap::new(),
             members: BTreeMap::new(),
             liveness: BTreeMap::new(),
+            watchers: Watchers::default(),
             commands: [Command::InitVoters(config.voters)].into(),
             proposals: 0,
             reads: Vec::new(),
-            barrier: Vec::new(),
+            barriers: VecDeque::new(),
+            next_barrier: Time::ZERO,
+            awaiting_sweep: VecDeque::new(),
         }
     }
 
@@ -152,6 +173,7 @@ impl Leader {
     }
 
     pub(super) fn disconnect(&mut self, member: Uuid) {
+        self.watchers.disconnect(member);
         if let Some(session) = self.connections.remove(&member).and_then(|c| c.session) {
             self.members.remove(&session);
         }
@@ -168,13 +190,8 @@ impl Leader {
         if let ToLeader::Hello { lease, .. } = message {
             if self.connections.get(&member).is_none_or(|known| known.number < number) {
                 self.disconnect(member);
-                let connection = Connection {
-                    number,
-                    session: None,
-                    last_write: 0,
-                    last_applied: 0,
-                    watchers: BTreeMap::new(),
-                };
+                let connection =
+                    Connection { number, session: None, last_write: 0, last_applied: 0 };
                 self.connections.insert(member, connection);
                 let lease = lease.clamp(MIN_LEASE, self.cx.config.lease);
                 self.commands.push_back(Command::Open { member, lease, connection: number });
@@ -200,10 +217,10 @@ impl Leader {
                 self.reads.push((member, number, Read::Renewal(sent)));
             }
             ToLeader::Watch(id, watch) => {
-                connection.watchers.insert(id, None);
+                self.watchers.reserve((member, id), number);
                 self.reads.push((member, number, Read::Watch(id, watch)));
             }
-            ToLeader::Unwatch(id) => drop(connection.watchers.remove(&id)),
+            ToLeader::Unwatch(id) => self.watchers.remove((member, id)),
             ToLeader::Goodbye => self.close(session),
             ToLeader::Hello { .. } | ToLeader::Renew { .. } => {}
         }
@@ -222,7 +239,20 @@ impl Leader {
 
     pub(super) fn barrier_passed(&mut self, applied: &Applied) {
         let log_time = self.log_time();
-        for (member, number, read) in std::mem::take(&mut self.barrier) {
+        // A barrier also covers the work of all that began before it.
+        let mut reads = self.barriers.pop_front().unwrap_or_default();
+        if applied.state.needs_sweep(log_time) {
+            let ranges: Reads = reads.extract_if(.., |(_, _, read)| read.is_range()).collect();
+            if !ranges.is_empty() {
+                self.awaiting_sweep.push_back((log_time, ranges));
+                self.commands.push_back(Command::Tick);
+            }
+        }
+        self.answer(reads, log_time, applied);
+    }
+
+    fn answer(&mut self, reads: Reads, log_time: u64, applied: &Applied) {
+        for (member, number, read) in reads {
             let session = self.session(member, number);
             let Some(session) = session.filter(|id| applied.state.sessions.contains_key(id)) else {
                 continue;
@@ -241,12 +271,7 @@ impl Leader {
                     None => self.commands.push_back(Command::Request { session, id, floor, op }),
                 },
                 Read::Renewal(sent) => self.send(member, None, ToClient::Renewed(sent)),
-                Read::Watch(id, watch) => {
-                    let connection = self.connections.get_mut(&member);
-                    if let Some(slot) = connection.and_then(|c| c.watchers.get_mut(&id)) {
-                        *slot = Some(Watcher::new(watch));
-                    }
-                }
+                Read::Watch(id, watch) => self.watchers.start((member, id), watch),
             }
         }
     }
@@ -288,7 +313,8 @@ impl Leader {
             Effect::Grant(session, id, token) => {
                 self.send_to_session(session, ToClient::Grant(id, token));
             }
-            Effect::Changed(..) => {}
+            Effect::Changed(map, change) => self.watchers.note_change(&map, &change),
+            Effect::ElectionChanged(name) => self.watchers.note_election(&name),
         }
     }
 
@@ -318,20 +344,31 @@ impl Leader {
         if !applied.state.locks.is_granting() && now > self.since + with_drift(self.cx.config.lease)
         {
             self.commands.push_back(Command::EnableGrants);
-        } else if applied.state.maps.next_expiry().is_some_and(|at| at <= self.log_time()) {
+        } else if applied.state.needs_sweep(self.log_time()) {
             self.commands.push_back(Command::Tick);
         }
     }
 
     /// Responds to the clients, and starts the next entry and the next barrier.
-    pub(super) fn advance(&mut self, effects: Vec<Effect>, applied: &Applied) {
+    pub(super) fn advance(&mut self, effects: Vec<Effect>, applied: &mut Applied) {
         effects.into_iter().for_each(|effect| self.dispatch(effect, applied));
+        while self.awaiting_sweep.front().is_some_and(|(at, _)| !applied.state.needs_sweep(*at))
+            && let Some((log_time, reads)) = self.awaiting_sweep.pop_front()
+        {
+            self.answer(reads, log_time, applied);
+        }
         self.serve_watchers(applied);
+        if self.proposals == 0 && applied.is_sweeping() {
+            self.propose();
+        }
         while !self.commands.is_empty() && self.proposals < MAX_PROPOSALS {
             self.propose();
         }
-        if self.barrier.is_empty() && !self.reads.is_empty() {
-            self.barrier = std::mem::take(&mut self.reads);
+        if !self.reads.is_empty()
+            && (self.barriers.is_empty() || self.cx.now() >= self.next_barrier)
+        {
+            self.next_barrier = self.cx.now() + self.cx.config.heartbeat_interval() / 2;
+            self.barriers.push_back(std::mem::take(&mut self.reads));
             let raft = self.raft.clone();
             self.start(async move {
                 let result = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
@@ -341,12 +378,15 @@ impl Leader {
     }
 
     fn propose(&mut self) {
-        let mut commands = Vec::new();
+        let mut commands = vec![Command::Sweep];
+        let mut closes = 0;
         let mut bytes = 0;
         while bytes < BATCH_BYTES
+            && closes < CLOSES_PER_BATCH
             && let Some(command) = self.commands.pop_front()
         {
             bytes += encoded_len(&command);
+            closes += usize::from(matches!(command, Command::Close(_)));
             commands.push(command);
         }
         let batch = Batch { term: self.term, time: self.log_time(), quota: self.quota, commands };
@@ -367,22 +407,13 @@ impl Leader {
         });
     }
 
-    fn serve_watchers(&mut self, applied: &Applied) {
-        let now = self.cx.now();
-        for (member, connection) in self.connections.iter_mut() {
-            if connection.watchers.is_empty() {
-                continue;
-            }
-            let mut backlog = self.cx.network().backlog(*member, Lane::Bulk);
-            for (id, watcher) in &mut connection.watchers {
-                while backlog < WATCH_BACKLOG
-                    && let Some(message) = watcher.as_mut().and_then(|w| w.next(*id, applied, now))
-                {
-                    backlog += encoded_len(&message);
-                    let message = Message::ToClient(connection.number, message);
-                    self.cx.send(*member, Some(Lane::Bulk), message);
-                }
-            }
+    fn serve_watchers(&mut self, applied: &mut Applied) {
+        if self.watchers.serve(&self.cx, applied) {
+            let inputs = self.inputs.clone();
+            runtime::spawn(async move {
+                tokio::task::yield_now().await;
+                let _ = inputs.send(ReplicaInput::Applied);
+            });
         }
     }
 }

@@ -78,7 +78,7 @@ impl Replica {
         let others: Vec<&CopyInfo> =
             copies.filter(|copy| copy.is_established && copy.identity != *own).collect();
         if !node.is_established {
-            let is_overdue = now > node.started_at + election_timeout * FOUNDING_TIMEOUT;
+            let is_overdue = now > node.started_at + node.election_time() * FOUNDING_TIMEOUT;
             let is_futile = !others.is_empty() || is_overdue && self.founders(peers, now).is_some();
             return is_futile.then_some(Decision::Abandon);
         }

@@ -78,14 +78,18 @@ impl Applied {
         Self { state, history, stored: Some(meta.last_log_id), meta, ..Self::default() }
     }
 
+    pub(super) fn is_sweeping(&self) -> bool {
+        self.state.needs_sweep(self.state.time)
+    }
+
     fn apply(&mut self, entry: &Entry) -> io::Result<bool> {
         let mut effects = Vec::new();
         let is_applied = apply_entry(&mut self.state, entry, &mut effects)?;
         for effect in effects {
-            match effect {
-                Effect::Changed(map, change) => self.history.push(map, change),
-                effect => self.effects.push(effect),
+            if let Effect::Changed(map, change) = &effect {
+                self.history.push(map, change.clone());
             }
+            self.effects.push(effect);
         }
         self.meta.last_log_id = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
@@ -173,6 +177,10 @@ impl RaftStateMachine<Types> for Machine {
             }
             if !matches!(entry.payload, EntryPayload::Normal(_)) {
                 input = ReplicaInput::Review;
+            }
+            // The network and the leases get a turn between the slices of a mass expiry.
+            if self.applied().is_sweeping() {
+                tokio::task::yield_now().await;
             }
         }
         let _ = self.replica.send(input);

@@ -15,9 +15,12 @@ mod seats;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod transfers;
 mod transport;
 pub(crate) mod types;
+mod watch_index;
+mod watcher;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +65,7 @@ pub(crate) enum ReplicaInput {
     /// Messages to this member were lost.
     Reset(Uuid),
     ObserveElection(String, ElectionCallback),
-    /// Entries were applied.
+    /// Entries were applied, or watches have more to send.
     Applied,
     /// Something has changed that the periodic work depends on.
     Review,
@@ -533,8 +536,10 @@ impl Replica {
         request: RaftRequest,
         responder: Responder,
     ) -> Result<(), Refusal> {
-        let node = self.node.as_ref().filter(|node| node.identity.id == store);
-        let raft = node.ok_or(Refusal::NoCopyOfStore)?.raft.clone();
+        let node = self.node.as_mut().filter(|node| node.identity.id == store);
+        let node = node.ok_or(Refusal::NoCopyOfStore)?;
+        node.admit(&request)?;
+        let raft = node.raft.clone();
         if let RaftRequest::Append(append) = &request
             && !append.entries.iter().all(types::Entry::is_intact)
         {

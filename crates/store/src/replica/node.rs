@@ -5,23 +5,23 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, ServerState, SnapshotPolicy, StepDownPolicy};
-use openraft_rt::Instant as _;
 use openraft_rt::watch::WatchReceiver;
 use tokio::sync::mpsc;
 
-use super::error::ReplicaError;
+use super::error::{Refusal, ReplicaError};
 use super::leader::{Completion, Leader};
 use super::log::Log;
 use super::machine::{Machine, apply_entry};
 use super::progress::{self, Progress};
 use super::seats::{Candidate, Seats, Step};
+use super::timers::{RoundTrip, Timeout, Timers};
 use super::transport::Transport;
 use super::types::{NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
 use super::{CAUGHT_UP, ReplicaInput};
 use crate::context::Context;
-use crate::message::{CopyInfo, Holding, Identity, Leading, Seat};
+use crate::message::{CopyInfo, Holding, Identity, Leading, RaftRequest, Seat};
 use crate::state::Snapshot;
 use crate::storage::{Storage, Stored};
 use crate::{CheckScope, Config, Notice, ReplicaConfig, Time, runtime};
@@ -34,6 +34,8 @@ const LOG_TAIL: u64 = 2_000_000;
 /// The leader keeps the entries that a live follower lacks up to this size, or twice that of the
 /// state. A follower that receives a snapshot would otherwise need the next one.
 const MAX_LOG: u64 = 256_000_000;
+/// openraft's election timeout and leader lease, in election timeouts. [`Timers`] acts long before.
+const RAFT_TIMEOUT: u64 = 120;
 
 pub(super) struct RaftNode {
     cx: Arc<Context>,
@@ -54,16 +56,16 @@ pub(super) struct RaftNode {
     reviewed_at: Time,
     /// The vote of the last leader whose departure from the view was acted on.
     abandoned: Option<Vote>,
+    timers: Timers,
 }
 
 pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, ReplicaError> {
     let election = config.election_timeout.as_millis() as u64;
     let config = openraft::Config {
         heartbeat_interval: config.heartbeat_interval().as_millis() as u64,
-        election_timeout_min: election,
-        election_timeout_max: 2 * election,
+        election_timeout_min: RAFT_TIMEOUT * election,
+        election_timeout_max: 2 * RAFT_TIMEOUT * election,
         enable_pre_vote: Some(true),
-        quorum_loss_probe_interval: Some(4 * election),
         // A restarted leader would campaign at once, although it may have a successor.
         enable_leader_restore: Some(false),
         // A voter whose disk has lost synced entries would otherwise never catch up, but still vote.
@@ -97,8 +99,13 @@ impl RaftNode {
             inputs.clone(),
             log.audit.clone(),
         );
-        let transport =
-            Transport { cx: Arc::clone(cx), identity: identity.clone(), audit: log.audit.clone() };
+        let round_trip = RoundTrip::default();
+        let transport = Transport {
+            cx: Arc::clone(cx),
+            identity: identity.clone(),
+            audit: log.audit.clone(),
+            round_trip: round_trip.clone(),
+        };
         let config = Arc::new(raft_config(&cx.config)?);
         let raft = Raft::new(id, config, transport, log.clone(), machine.clone()).await;
         let raft = raft.map_err(ReplicaError::raft)?;
@@ -123,6 +130,7 @@ impl RaftNode {
             hold_until: now,
             reviewed_at: now,
             abandoned: None,
+            timers: Timers::new(&cx.config, round_trip, now),
         })
     }
 
@@ -174,7 +182,7 @@ impl RaftNode {
         }
         let effects = std::mem::take(&mut applied.effects);
         if let Some(leader) = &mut self.leader {
-            leader.advance(effects, &applied);
+            leader.advance(effects, &mut applied);
         }
     }
 
@@ -220,11 +228,78 @@ impl RaftNode {
             target_voters: Some(applied.state.target_voters)
                 .filter(|n| *n > 0)
                 .unwrap_or(config.voters),
-            bytes: applied.state.bytes(),
+            bytes: applied.state.used_bytes(),
             quota: config.quota,
             leading,
             audit,
         })
+    }
+
+    /// Returns the election timeout, extended by the measured round trip and sync time.
+    pub(super) fn election_time(&self) -> Duration {
+        self.cx.config.election_timeout + self.timers.allowance(self.cx.sync_timer.sync_time())
+    }
+
+    /// Notes a request of another node before Raft gets it. A follower refuses to replace a leader
+    /// that it hears (Ongaro's dissertation, section 9.6).
+    pub(super) fn admit(&mut self, request: &RaftRequest) -> Result<(), Refusal> {
+        let now = self.cx.now();
+        let own = self.raft.metrics().borrow_watched().vote;
+        let leader = match request {
+            RaftRequest::Append(append) => append.vote,
+            RaftRequest::Install(vote, _) => *vote,
+            RaftRequest::Vote(_) | RaftRequest::PreVote(_) if !self.timers.follows_leader(now) => {
+                self.end_leader_lease(own);
+                return Ok(());
+            }
+            RaftRequest::PreVote(_) => return Err(Refusal::HasLeader),
+            RaftRequest::Transfer(transfer) if *transfer.from_leader() == own => {
+                self.timers.await_election(now);
+                return Ok(());
+            }
+            RaftRequest::Vote(_) | RaftRequest::Transfer(_) => return Ok(()),
+        };
+        if leader >= own {
+            self.leader = None;
+            self.timers.hear_leader(leader, now);
+        }
+        Ok(())
+    }
+
+    /// Lets this node campaign and vote although openraft's lease of the leader with `vote` lasts.
+    /// It takes effect before the operations that are spawned later.
+    fn end_leader_lease(&self, vote: Vote) {
+        let transfer = TransferLeaderRequest::new(vote, NOBODY, None);
+        self.spawn(|raft| async move { raft.handle_transfer_leader(transfer).await });
+    }
+
+    fn poll_timers(&mut self, metrics: &RaftMetrics, now: Time) {
+        match self.timers.poll(metrics, self.cx.sync_timer.sync_time(), now) {
+            None => {}
+            Some(Timeout::Campaign) => {
+                self.end_leader_lease(metrics.vote);
+                self.spawn(|raft| async move { raft.trigger().elect(true).await });
+            }
+            // openraft has no call for this. A vote for nobody ranks below all others of its term, so
+            // it does not disturb a leader that has been elected meanwhile.
+            Some(Timeout::StepDown) => {
+                let request = VoteRequest {
+                    vote: Vote::new(metrics.current_term.saturating_add(1), NOBODY),
+                    last_log_id: self.log.last(),
+                    leadership_transfer_from: Some(metrics.vote),
+                };
+                self.spawn(|raft| async move { raft.vote(request).await });
+            }
+        }
+    }
+
+    /// Returns whether a majority has acknowledged this leader, and is not silent.
+    fn reaches_majority(&self, metrics: &RaftMetrics, now: Time) -> bool {
+        let network = self.cx.network();
+        let is_heard = |id: NodeId| id == self.id || network.peers.reachable(id, now).is_some();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        metrics.last_quorum_acked.is_some()
+            && sets.iter().all(|set| set.iter().filter(|id| is_heard(**id)).count() > set.len() / 2)
     }
 
     fn update_epoch(
@@ -236,8 +311,12 @@ impl RaftNode {
     ) {
         let silence = self.cx.config.silence();
         let was_paused = now > std::mem::replace(&mut self.reviewed_at, now) + silence;
+        if was_paused {
+            self.timers.resume(now);
+        }
+        self.poll_timers(metrics, now);
         let has_majority = metrics.membership_config.voter_ids().count() == 1
-            || metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < silence);
+            || self.reaches_majority(metrics, now);
         let leads = metrics.state == ServerState::Leader && has_majority;
         self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
         if leads && self.leader.is_none() && now >= self.hold_until {
@@ -419,9 +498,9 @@ impl RaftNode {
         if self.abandoned.replace(vote) == Some(vote) {
             return;
         }
+        self.timers.await_election(now);
+        self.end_leader_lease(vote);
         self.spawn(|raft| async move {
-            let _ =
-                raft.handle_transfer_leader(TransferLeaderRequest::new(vote, NOBODY, None)).await;
             tokio::time::sleep(heartbeat * 3 / 5 * (rank as u32 + 1)).await;
             if raft.metrics().borrow_watched().vote == vote {
                 let _ = raft.trigger().elect(true).await;

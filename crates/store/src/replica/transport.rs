@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -15,6 +16,7 @@ use openraft::raft::{
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
 use super::audit::Audit;
+use super::timers::RoundTrip;
 use super::types::{Node, NodeId, RaftSnapshot, Types, Vote};
 use crate::context::Context;
 use crate::message::{Identity, Lane, RaftRequest, Request, Response};
@@ -31,6 +33,7 @@ type AppendResults<'a> = BoxStream<'a, Result<AppendResult<Types>, RPCError<Type
 pub(super) struct Transport {
     pub(super) cx: Arc<Context>,
     pub(super) identity: Identity,
+    pub(super) round_trip: RoundTrip,
     pub(super) audit: Audit,
 }
 
@@ -39,8 +42,9 @@ pub(super) struct Peer {
     identity: Identity,
     id: NodeId,
     audit: Audit,
-    /// The lane of appends. Heartbeats have none, because a late one is useless.
+    /// The lane of appends. Heartbeats have none, so that they wait behind no entries.
     lane: Option<Lane>,
+    round_trip: RoundTrip,
 }
 
 impl RaftNetworkFactory<Types> for Transport {
@@ -48,7 +52,14 @@ impl RaftNetworkFactory<Types> for Transport {
 
     async fn new_client(&mut self, id: NodeId, _: &Node) -> Peer {
         let (cx, identity) = (Arc::clone(&self.cx), self.identity.clone());
-        Peer { cx, identity, id, audit: self.audit.clone(), lane: Some(Lane::Data) }
+        Peer {
+            cx,
+            identity,
+            id,
+            audit: self.audit.clone(),
+            lane: Some(Lane::Data),
+            round_trip: self.round_trip.clone(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, id: NodeId, node: &Node) -> Peer {
@@ -101,8 +112,33 @@ impl Peer {
         Request::Raft(self.identity.id, self.id, request)
     }
 
+    /// Makes a small call, and records its duration.
+    async fn timed_call(
+        &self,
+        lane: Option<Lane>,
+        request: Request,
+    ) -> Result<Response, Unreachable<Types>> {
+        let sent_at = self.cx.now();
+        let response = self.call(lane, request, CALL_TIMEOUT).await?;
+        self.round_trip.record(sent_at, self.cx.now());
+        Ok(response)
+    }
+
+    /// Repeats a heartbeat at its interval, and returns the first response to any of the copies. A
+    /// heartbeat may be lost or only late, and openraft sends no other while this call lasts.
+    async fn send_heartbeat(&self, request: Request) -> Result<Response, Unreachable<Types>> {
+        let interval = self.cx.config.heartbeat_interval();
+        let mut calls = FuturesUnordered::new();
+        loop {
+            calls.push(self.timed_call(None, request.clone()));
+            if let Ok(Some(result)) = tokio::time::timeout(interval, calls.next()).await {
+                return result;
+            }
+        }
+    }
+
     async fn ask(&self, request: RaftRequest) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.call(Some(Lane::Control), self.request(request), CALL_TIMEOUT).await? {
+        match self.timed_call(Some(Lane::Control), self.request(request)).await? {
             Response::Voted(response) => Ok(response),
             _ => Err(unexpected().into()),
         }
@@ -138,16 +174,12 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let request = self.request(RaftRequest::Append(request));
-        let call = self.call(self.lane, request, CALL_TIMEOUT);
-        let response = if self.lane.is_some() {
-            call.await?
-        } else {
-            // A heartbeat may be lost, and openraft sends no other while this call lasts.
-            let timed = tokio::time::timeout(option.hard_ttl(), call).await;
-            timed.map_err(|_| unreachable("it does not respond"))??
+        let response = match self.lane {
+            Some(_) => self.call(self.lane, request, CALL_TIMEOUT).await?,
+            None => self.send_heartbeat(request).await?,
         };
         match response {
             Response::Appended(result) => Ok(result.map_err(Into::into)),

@@ -9,8 +9,12 @@ use std::time::Duration;
 use rgroups_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+use super::expiry::Slice;
+use super::quota::lock_cost;
 use super::{Effect, RequestId, SessionId};
-use crate::api::{Acquire, LockHolder, LockName, LockStatus, MAX_LISTED_HOLDERS, Rejection};
+use crate::api::{
+    Acquire, LockHolder, LockKind, LockName, LockStatus, MAX_LISTED_HOLDERS, Rejection,
+};
 
 /// Identifies a request for a lock.
 type Owner = (SessionId, RequestId);
@@ -26,6 +30,9 @@ pub(crate) struct Locks {
     tokens: BTreeSet<u64>,
     /// The locks that [`Locks::grant`] has to examine.
     changed: BTreeSet<LockName>,
+    /// The cost of `requests`.
+    #[serde(skip)]
+    bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +45,24 @@ struct Lock {
 }
 
 impl Locks {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn cost(&self) -> u64 {
+        self.requests.values().map(|(name, _)| lock_cost(name)).sum()
+    }
+
+    /// Restores the size after decoding.
+    pub(super) fn recount(&mut self) {
+        self.bytes = self.cost();
+    }
+
+    /// Returns the session of each request.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> {
+        self.requests.keys().map(|(session, _)| *session)
+    }
+
     pub(crate) fn is_granting(&self) -> bool {
         self.granting
     }
@@ -59,6 +84,7 @@ impl Locks {
         if !self.requests.contains_key(&owner) {
             self.lock(request)?.queue.push_back((owner, request.wait));
             self.requests.insert(owner, (request.name.clone(), None));
+            self.bytes += lock_cost(&request.name);
         }
         Ok(())
     }
@@ -66,13 +92,18 @@ impl Locks {
     /// Removes a granted or queued request.
     pub(crate) fn release(&mut self, owner: Owner) {
         let Some((name, token)) = self.requests.remove(&owner) else { return };
+        self.bytes = self.bytes.saturating_sub(lock_cost(&name));
         let Some(lock) = self.table.get_mut(&name) else { return };
         match token {
             Some(token) => {
                 lock.holders.remove(&(token, owner));
                 self.tokens.remove(&token);
             }
-            None => lock.queue.retain(|(waiter, _)| *waiter != owner),
+            None => {
+                if let Some(index) = lock.queue.iter().rposition(|(waiter, _)| *waiter == owner) {
+                    lock.queue.remove(index);
+                }
+            }
         }
         self.changed.insert(name);
     }
@@ -83,8 +114,18 @@ impl Locks {
         requests.map(|((_, id), (_, token))| (*id, *token)).collect()
     }
 
-    pub(crate) fn release_all(&mut self, session: SessionId) {
-        self.of(session).into_iter().for_each(|(id, _)| self.release((session, id)));
+    /// Removes a slice of the requests of a session, and returns whether none is left. The latest go
+    /// first, so that the session's waiters do not succeed its holders.
+    pub(super) fn release_all(&mut self, session: SessionId, slice: &mut Slice) -> bool {
+        while let Some((&owner, (lock, _))) =
+            self.requests.range((session, 0)..=(session, RequestId::MAX)).next_back()
+        {
+            if !slice.take(lock.name.len()) {
+                return false;
+            }
+            self.release(owner);
+        }
+        true
     }
 
     /// Returns whether the grant with this token is held.
@@ -111,12 +152,16 @@ impl Locks {
             lock.queue.retain(|(owner, waits)| {
                 if !waits {
                     self.requests.remove(owner);
+                    self.bytes = self.bytes.saturating_sub(lock_cost(&name));
                     effects.push(Effect::Grant(owner.0, owner.1, None));
                 }
                 *waits
             });
             if lock.holders.is_empty() && lock.queue.is_empty() {
                 self.table.remove(&name);
+            }
+            if name.kind == LockKind::Election {
+                effects.push(Effect::ElectionChanged(name.name));
             }
         }
     }
@@ -176,6 +221,7 @@ impl Locks {
             }
         }
         assert_eq!(self.requests, requests, "the index of requests differs from the lock table");
+        assert_eq!(self.bytes, self.cost(), "the size of the locks is miscounted");
         assert_eq!(self.tokens, tokens, "the index of tokens differs from the lock table");
     }
 }

@@ -3,24 +3,22 @@
 //! The entries are in persistent trees, so a snapshot or a listing needs no copy of them.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::expiry::Slice;
+use super::quota::{ENTRY_OVERHEAD, Quota, expiry_cost, map_cost};
 use super::writes::Write;
 use super::{Effect, SessionId};
-use crate::api::{Change, MapAction, Outcome, Record};
-
-/// The bytes that each entry or counter adds to the size of the store, besides its key and value.
-/// This is about its overhead in memory.
-pub(super) const ENTRY_OVERHEAD: u64 = 200;
+use crate::api::{Change, Lifetime, MapAction, Outcome, Record};
 
 /// The size at which a [`page`] ends, in bytes.
 const PAGE_BYTES: usize = 400_000;
 
 /// The entries of one map.
-pub(crate) type Entries = immutable_chunkmap::map::Map<Bytes, Record, 32>;
+pub(crate) type Entries = immutable_chunkmap::map::Map<Bytes, Record, 16>;
 
 /// When an entry ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,7 +34,9 @@ pub(crate) struct Maps {
     maps: BTreeMap<String, Entries>,
     /// The expiry, map and key of each entry that has an expiry.
     expiries: immutable_chunkmap::map::Map<(Expiry, String, Bytes), (), 32>,
+    /// The cost of the entries, and that of `maps` and `expiries` themselves.
     bytes: u64,
+    index_bytes: u64,
 }
 
 fn size(key: &[u8], value: &[u8]) -> u64 {
@@ -74,7 +74,11 @@ pub(crate) fn page(
 
 impl Maps {
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.index_bytes
+    }
+
+    pub(super) fn index_bytes(&self) -> u64 {
+        self.index_bytes
     }
 
     pub(crate) fn entries(&self, name: &str) -> Entries {
@@ -102,25 +106,53 @@ impl Maps {
         }
     }
 
-    /// Removes the entries that have expired at `now`.
-    pub(super) fn expire(&mut self, now: u64, effects: &mut Vec<Effect>) {
+    /// Returns the session of each entry that ends with one.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> {
+        self.expiries.into_iter().filter_map(|((expiry, ..), ())| match expiry {
+            Expiry::At(_) => None,
+            Expiry::WithSession(session) => Some(*session),
+        })
+    }
+
+    /// Removes a slice of the entries that have expired at `now`.
+    pub(super) fn expire(&mut self, now: u64, mut slice: Slice, effects: &mut Vec<Effect>) {
         if self.next_expiry().is_some_and(|at| at <= now) {
-            self.remove_expiring(Expiry::At(0), Expiry::At(now), now, effects);
+            self.remove_expiring(Expiry::At(0)..=Expiry::At(now), now, &mut slice, effects);
         }
     }
 
-    pub(super) fn end_session(&mut self, id: SessionId, now: u64, effects: &mut Vec<Effect>) {
-        self.remove_expiring(Expiry::WithSession(id), Expiry::WithSession(id), now, effects);
+    /// Removes a slice of the entries of a session. Returns whether none is left.
+    pub(super) fn end_session(
+        &mut self,
+        id: SessionId,
+        now: u64,
+        slice: &mut Slice,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        self.remove_expiring(Expiry::WithSession(id)..=Expiry::WithSession(id), now, slice, effects)
     }
 
-    fn remove_expiring(&mut self, from: Expiry, to: Expiry, now: u64, effects: &mut Vec<Effect>) {
+    fn remove_expiring(
+        &mut self,
+        range: RangeInclusive<Expiry>,
+        now: u64,
+        slice: &mut Slice,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
         let expiries = self.expiries.clone();
-        for ((expiry, name, key), ()) in expiries.range((from, String::new(), Bytes::new())..) {
-            if *expiry > to {
+        for ((expiry, name, key), ()) in
+            expiries.range((*range.start(), String::new(), Bytes::new())..)
+        {
+            if expiry > range.end() {
                 break;
+            }
+            let value_len = self.get(name, key).map_or(0, |record| record.value.len());
+            if !slice.take(name.len() + key.len() + value_len) {
+                return false;
             }
             self.change(name, key, None, now, effects);
         }
+        true
     }
 
     /// Answers an action that changes nothing. Returns `None` for any other.
@@ -142,18 +174,33 @@ impl Maps {
     }
 
     /// Returns whether `writes` make the maps grow by at most `free` bytes.
-    pub(super) fn fits(&self, writes: &[Write<'_>], free: u64) -> bool {
-        let new_size = |write: &Write<'_>| write.value.map_or(0, |value| size(write.key, value));
-        if writes.iter().map(new_size).sum::<u64>() <= free {
+    pub(super) fn fits(&self, writes: &[Write<'_>], free: u64, quota: Quota) -> bool {
+        let cost = |map: &str, key: &Bytes, value: &Bytes, expires: bool| {
+            let index = if expires && !quota.is_legacy { expiry_cost(map) } else { 0 };
+            size(key, value) + index
+        };
+        let new_cost = |write: &Write<'_>| {
+            let expires = write.lifetime != Lifetime::Unlimited;
+            write.value.map_or(0, |value| cost(write.map, write.key, value, expires))
+        };
+        if writes.iter().map(|write| new_cost(write) + map_cost(write.map)).sum::<u64>() <= free {
             return true;
         }
         let last_writes: BTreeMap<_, _> =
             writes.iter().map(|write| ((write.map, write.key), write)).collect();
         let mut added = 0;
         let mut removed = 0;
+        let mut last_new_map = None;
         for ((name, key), write) in last_writes {
-            added += new_size(write);
-            removed += self.get(name, key).map_or(0, |record| size(key, &record.value));
+            added += new_cost(write);
+            if let Some(record) = self.get(name, key) {
+                removed += cost(name, key, &record.value, record.expiry.is_some());
+            }
+            let creates_map = write.value.is_some() && !self.maps.contains_key(name);
+            if creates_map && !quota.is_legacy && last_new_map != Some(name) {
+                last_new_map = Some(name);
+                added += map_cost(name);
+            }
         }
         added.saturating_sub(removed) <= free
     }
@@ -191,7 +238,10 @@ impl Maps {
     pub(super) fn set(&mut self, name: &str, key: Bytes, record: Option<Record>) -> Option<Record> {
         let entries = match self.maps.get_mut(name) {
             Some(entries) => entries,
-            None => self.maps.entry(name.into()).or_default(),
+            None => {
+                self.index_bytes += map_cost(name);
+                self.maps.entry(name.into()).or_default()
+            }
         };
         let expiry = record.as_ref().and_then(|record| record.expiry);
         let previous = match record {
@@ -203,14 +253,17 @@ impl Maps {
         };
         if entries.len() == 0 {
             self.maps.remove(name);
+            self.index_bytes -= map_cost(name);
         }
         if let Some(previous) = &previous {
             self.bytes -= size(&key, &previous.value);
             if let Some(expiry) = previous.expiry {
+                self.index_bytes -= expiry_cost(name);
                 self.expiries.remove_cow(&(expiry, name.into(), key.clone()));
             }
         }
         if let Some(expiry) = expiry {
+            self.index_bytes += expiry_cost(name);
             self.expiries.insert_cow((expiry, name.into(), key), ());
         }
         previous

@@ -3,37 +3,42 @@
 //! *Log time* is in microseconds. It starts from the wall clock, advances with the leader's
 //! monotonic clock and never repeats, so it also serves as session id, revision and fencing token.
 
+mod expiry;
 mod hash;
 mod history;
 mod locks;
+mod map_history;
 mod maps;
 mod missing_counters;
 mod pages;
+mod quota;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rgroups_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+use self::expiry::Slice;
 pub(crate) use self::hash::StateHash;
 pub(crate) use self::history::History;
 use self::locks::Locks;
-use self::maps::{ENTRY_OVERHEAD, Maps};
+use self::maps::Maps;
 pub(crate) use self::maps::{Entries, Expiry, page};
 use self::missing_counters::MissingCounters;
 pub(crate) use self::pages::LISTING_PAGE_BYTES;
+use self::quota::{ENTRY_OVERHEAD, Quota};
 pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot, SnapshotError};
 use self::writes::Writer;
+use crate::MAX_VOTERS;
 use crate::api::{
     Acquire, Change, CounterAction, Execute, LockKind, LockName, LockStatus, MapAction, Outcome,
     Rejection,
 };
-use crate::{MAX_VOTERS, ObjectKind};
 
 /// The log time at which a session was opened.
 pub(crate) type SessionId = u64;
@@ -65,8 +70,13 @@ pub(crate) enum Command {
     EnableGrants,
     /// Sets the number of voters, unless it is set.
     InitVoters(u32),
-    /// Only advances the time, which expires map entries.
+    /// Only advances the time.
     Tick,
+    /// Removes a slice of what has expired, and begins every batch.
+    ///
+    /// A *legacy* batch, from the log of an earlier version, lacks it. To have its original results, it
+    /// expires everything at once, and counts only entries and counters against the quota.
+    Sweep,
 }
 
 /// An operation of a client.
@@ -110,6 +120,8 @@ pub(crate) enum Effect {
     /// A lock request was granted with this token, or was refused because the lock is held.
     Grant(SessionId, RequestId, Option<u64>),
     Changed(String, Change),
+    /// The election with this name may have another leader.
+    ElectionChanged(String),
 }
 
 /// All locks, counters and maps of a store. A clone shares the map entries.
@@ -128,6 +140,9 @@ pub(crate) struct State {
     /// A snapshot encodes this separately.
     #[serde(skip)]
     missing_counters: MissingCounters,
+    /// The closed sessions that may still have entries or locks.
+    #[serde(skip)]
+    closed: BTreeSet<SessionId>,
 }
 
 impl Operation {
@@ -155,23 +170,30 @@ impl State {
     /// Prepares the state for a successor store, which keeps the counters and maps but no session.
     pub(crate) fn restart(&mut self, not_before: u64) {
         self.time = self.time.saturating_add(1).max(not_before);
-        for session in std::mem::take(&mut self.sessions).into_keys() {
-            self.maps.end_session(session, self.time, &mut Vec::new());
+        self.closed.extend(std::mem::take(&mut self.sessions).into_keys());
+        let mut slice = Slice::UNLIMITED;
+        for session in std::mem::take(&mut self.closed) {
+            self.maps.end_session(session, self.time, &mut slice, &mut Vec::new());
         }
         self.locks = Locks::default();
         self.counters.values_mut().for_each(|counter| counter.is_suspect = true);
         self.missing_counters = MissingCounters::all_suspect();
     }
 
-    /// Returns the size that counts against the quota, in bytes.
+    /// Returns the size of the maps and counters, which a successor store keeps, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.maps.bytes().saturating_add(self.counter_bytes)
     }
 
     pub(crate) fn apply(&mut self, batch: &Batch, effects: &mut Vec<Effect>) {
+        let is_legacy = !matches!(batch.commands.first(), Some(Command::Sweep));
+        let quota = Quota { bytes: batch.quota, is_legacy };
+        let slice = if is_legacy { Slice::UNLIMITED } else { Slice::LIMITED };
         for command in &batch.commands {
             self.time = self.time.saturating_add(1).max(batch.time);
-            self.maps.expire(self.time, effects);
+            if is_legacy {
+                self.sweep(slice, effects);
+            }
             match *command {
                 Command::Open { member, lease, connection } => {
                     let session = self.open(member, lease);
@@ -179,14 +201,10 @@ impl State {
                     effects.push(Effect::Opened { member, connection, session, locks });
                 }
                 Command::Request { session, id, floor, ref op } => {
-                    self.request((session, id), floor, op, batch.quota, effects);
+                    self.request((session, id), floor, op, quota, effects);
                 }
-                Command::Close(session) => {
-                    self.sessions.remove(&session);
-                    self.locks.release_all(session);
-                    self.maps.end_session(session, self.time, effects);
-                    effects.push(Effect::Closed(session));
-                }
+                Command::Close(session) => self.close(session, slice, effects),
+                Command::Sweep => self.sweep(slice, effects),
                 Command::EnableGrants => self.locks.enable_grants(),
                 Command::InitVoters(voters) if self.target_voters == 0 => {
                     self.target_voters = voters;
@@ -199,7 +217,9 @@ impl State {
 
     /// Panics if the locks are inconsistent.
     pub(crate) fn check_invariants(&self) {
-        self.locks.check_invariants(self.time, |session| self.sessions.contains_key(&session));
+        let is_known =
+            |session| self.sessions.contains_key(&session) || self.closed.contains(&session);
+        self.locks.check_invariants(self.time, is_known);
     }
 
     fn open(&mut self, member: Uuid, lease: Duration) -> SessionId {
@@ -216,7 +236,7 @@ impl State {
         (owner, id): (SessionId, RequestId),
         floor: RequestId,
         op: &Operation,
-        quota: u64,
+        quota: Quota,
         effects: &mut Vec<Effect>,
     ) {
         let Some(session) = self.sessions.get_mut(&owner) else { return };
@@ -240,21 +260,21 @@ impl State {
         effects.push(Effect::Result(owner, id, result));
     }
 
-    /// Answers an operation that changes nothing. Returns `None` for any other.
+    /// Answers an operation that changes nothing. Returns `None` for any other, and if expired entries
+    /// must be removed first.
     pub(crate) fn read(&self, op: &Operation, now: u64) -> Option<Outcome> {
+        if self.may_read_expired(op, now) {
+            return None;
+        }
+        self.read_stored(op, now)
+    }
+
+    fn read_stored(&self, op: &Operation, now: u64) -> Option<Outcome> {
         let Operation::Execute(execute) = op else { return None };
         match execute {
             Execute::LockStatus(name) => Some(Outcome::Lock(self.lock_status(name, now))),
             Execute::Counter { name, action: CounterAction::Get, .. } => {
                 Some(Outcome::Counter(self.counters.get(name)?.value))
-            }
-            // The entry may be one of those that are due to expire.
-            Execute::Map { .. }
-            | Execute::ListEntries(..)
-            | Execute::ListObjects(ObjectKind::Map, _)
-                if self.maps.next_expiry().is_some_and(|at| at <= now) =>
-            {
-                None
             }
             Execute::Map { name, action, .. } => self.maps.read(name, action),
             Execute::ListEntries(name, request) => {
@@ -278,13 +298,19 @@ impl State {
         &mut self,
         (session, id): (SessionId, RequestId),
         op: &Operation,
-        quota: u64,
+        quota: Quota,
         effects: &mut Vec<Effect>,
     ) -> Result<Outcome, Rejection> {
-        if let Some(outcome) = self.read(op, self.time) {
+        if let Operation::Execute(Execute::Map { name, action: MapAction::Get(key), .. }) = op {
+            self.expire_entry(name, key, effects);
+        }
+        if let Some(outcome) = self.read_stored(op, self.time) {
             return Ok(outcome);
         }
         match op {
+            Operation::Acquire(request) if !self.fits_lock(&request.name, quota) => {
+                return Err(quota.exceeded());
+            }
             Operation::Acquire(request) => self.locks.enqueue((session, id), request)?,
             Operation::Release(id) => self.locks.release((session, *id)),
             Operation::Execute(Execute::Counter { name, initial, action }) => {
@@ -315,7 +341,7 @@ impl State {
         name: &str,
         initial: i64,
         action: CounterAction,
-        quota: u64,
+        quota: Quota,
     ) -> Result<i64, Rejection> {
         let stored = self.counters.get(name).copied();
         let size = name.len() as u64 + ENTRY_OVERHEAD;
@@ -347,8 +373,8 @@ impl State {
             CounterAction::CompareAndSwap { .. } => (before, before),
         };
         if stored.is_none() {
-            if self.bytes().saturating_add(size) > quota {
-                return Err(Rejection::QuotaExceeded(quota));
+            if size > self.free_bytes(quota) {
+                return Err(quota.exceeded());
             }
             self.counter_bytes = self.counter_bytes.saturating_add(size);
         }

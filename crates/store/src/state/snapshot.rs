@@ -175,7 +175,8 @@ impl Decoder {
                 snapshot.state.missing_counters = missing;
                 Some(Phase::Entries(snapshot))
             }
-            (Phase::Entries(snapshot), Part::End(parts)) if parts == self.parts => {
+            (Phase::Entries(mut snapshot), Part::End(parts)) if parts == self.parts => {
+                snapshot.state.reindex();
                 Some(Phase::Ended(snapshot))
             }
             _ => None,

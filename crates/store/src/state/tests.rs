@@ -90,3 +90,68 @@ fn snapshot_survives_its_encoding_and_any_damage_is_noticed() {
     }
     assert!(decode(&[&bytes[..], b"x"].concat()).is_err());
 }
+
+/// Applies a batch that begins with a sweep, and returns its effects.
+fn sweep_and_apply(state: &mut State, mut commands: Vec<Command>) -> Vec<Effect> {
+    commands.insert(0, Command::Sweep);
+    let mut effects = Vec::new();
+    state.apply(&Batch { term: 1, time: 1, quota: u64::MAX, commands }, &mut effects);
+    state.check_invariants();
+    effects
+}
+
+fn ephemeral(action: MapAction) -> Operation {
+    Operation::Execute(Execute::Map {
+        name: "m".into(),
+        action,
+        lifetime: Lifetime::Session,
+        fence: None,
+    })
+}
+
+#[test]
+fn closed_session_is_cleared_in_slices_across_a_snapshot() {
+    let (mut state, session) = contended_lock();
+    let key = |n: u16| Bytes::from(n.to_be_bytes().to_vec());
+    let op = ephemeral(MapAction::PutAll((0..2_500).map(|n| (key(n), key(n))).collect()));
+    let mut commands = vec![Command::Request { session, id: 3, floor: 0, op }];
+    for id in 4..1_000 {
+        let name = LockName { kind: LockKind::Lock, name: id.to_string() };
+        let op = Operation::Acquire(Acquire { name, permits: 1, wait: true });
+        commands.push(Command::Request { session, id, floor: 0, op });
+    }
+    commands.push(Command::Close(session));
+    sweep_and_apply(&mut state, commands);
+    let left = |state: &State| (state.maps.entries("m").len(), state.locks.of(session).len());
+    assert_eq!(left(&state), (1_500, 998));
+
+    let identity = Identity::new(StoreId { created: 1, nonce: 2 }, &[]);
+    let chunks = Vec::from_iter(Encoder::new(Snapshot { identity, state }));
+    let mut state = decode(&chunks.concat()).unwrap().state;
+    let reader = state.open(Uuid::new(2, 2), Duration::from_secs(1));
+    let op = ephemeral(MapAction::Get(key(2_499)));
+    assert_eq!(state.read(&op, state.time), None);
+    let read = Command::Request { session: reader, id: 1, floor: 0, op };
+    let absent = Ok(Outcome::Map { applied: true, previous: None });
+    assert_eq!(
+        sweep_and_apply(&mut state, vec![read]).pop(),
+        Some(Effect::Result(reader, 1, absent))
+    );
+    assert_eq!(left(&state), (499, 998));
+    sweep_and_apply(&mut state, Vec::new());
+    assert_eq!(left(&state), (0, 497));
+    sweep_and_apply(&mut state, vec![Command::Close(reader)]);
+    assert_eq!(state.used_bytes(), 0);
+    assert!(!state.needs_sweep(u64::MAX));
+}
+
+#[test]
+fn legacy_batch_counts_only_entries() {
+    for (quota, stored) in [(201, 0), (202, 1)] {
+        let (mut state, session) = contended_lock();
+        let op = ephemeral(MapAction::PutAll(vec![("k".into(), "v".into())]));
+        let commands = vec![Command::Request { session, id: 3, floor: 0, op }];
+        state.apply(&Batch { term: 1, time: 1, quota, commands }, &mut Vec::new());
+        assert_eq!(state.maps.entries("m").len(), stored);
+    }
+}

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Effect, Expiry, SessionId, State};
+use super::{Effect, Expiry, Quota, SessionId, State};
 use crate::{Expected, Lifetime, MapAction, Outcome, Record, Rejection, Transaction, micros};
 
 /// An [`EntryWrite`](crate::EntryWrite) that borrows from its operation.
@@ -14,14 +14,14 @@ pub(super) struct Write<'a> {
     pub(super) map: &'a str,
     pub(super) key: &'a Bytes,
     pub(super) value: Option<&'a Bytes>,
-    lifetime: Lifetime,
+    pub(super) lifetime: Lifetime,
 }
 
 /// Executes one operation of a session.
 pub(super) struct Writer<'a> {
     pub(super) state: &'a mut State,
     pub(super) session: SessionId,
-    pub(super) quota: u64,
+    pub(super) quota: Quota,
     pub(super) effects: &'a mut Vec<Effect>,
 }
 
@@ -99,14 +99,18 @@ impl Writer<'_> {
     }
 
     /// Returns the entry that a comparison sees.
-    fn current(&self, map: &str, key: &Bytes) -> Option<Record> {
+    fn current(&mut self, map: &str, key: &Bytes) -> Option<Record> {
+        self.state.expire_entry(map, key, self.effects);
         self.state.maps.get(map, key).cloned()
     }
 
     /// Applies all writes at the current revision, if their net growth fits the quota.
     fn commit(&mut self, writes: &[Write<'_>]) -> Result<(), Rejection> {
-        if !self.state.maps.fits(writes, self.quota.saturating_sub(self.state.bytes())) {
-            return Err(Rejection::QuotaExceeded(self.quota));
+        for write in writes {
+            self.state.expire_entry(write.map, write.key, self.effects);
+        }
+        if !self.state.maps.fits(writes, self.state.free_bytes(self.quota), self.quota) {
+            return Err(self.quota.exceeded());
         }
         let now = self.state.time;
         for write in writes {

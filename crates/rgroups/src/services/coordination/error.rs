@@ -71,7 +71,7 @@ pub enum CoordinationErrorKind {
         /// The fencing token.
         token: u64,
     },
-    /// The write would make the store exceed its [quota](crate::ChannelBuilder::store_quota).
+    /// The write or lock would make the store exceed its [quota](crate::ChannelBuilder::store_quota).
     #[error("the store would exceed its quota of {quota} bytes")]
     QuotaExceeded {
         /// The quota in bytes.

@@ -150,7 +150,9 @@ impl<K, V, C> MapReplica<K, V, C> {
 
     /// Returns the revision of the store up to which the copy has all changes.
     pub fn revision(&self) -> u64 {
-        self.local.borrow().revision
+        let WatchGuard(service, id) = &*self.watch;
+        let progress = service.store.watch_progress(*id).unwrap_or(0);
+        progress.max(self.local.borrow().revision)
     }
 
     /// Subscribes to the future changes of the copy. A copy that has to be loaded again, after a long

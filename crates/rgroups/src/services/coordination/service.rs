@@ -1,6 +1,7 @@
 //! Runs the store of `rgroups-store` for one member, and keeps what it reports.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -255,6 +256,10 @@ impl store::Host for StoreHost {
 
     fn now(&self) -> Duration {
         self.shared.clock.now().since(Time::ZERO)
+    }
+
+    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+        Box::pin(self.shared.clock.sleep_until(Time::ZERO + at))
     }
 
     fn wall_clock(&self) -> u64 {

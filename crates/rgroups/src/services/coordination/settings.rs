@@ -141,7 +141,8 @@ impl ChannelBuilder {
     }
 
     /// Limits the size of the store, in bytes. Each map entry and counter counts with its key, its value
-    /// and 200 bytes. The leader's setting applies. Default: 1 GB.
+    /// and 200 bytes. Maps, expiries, locks and sessions count with an estimate of their memory too. Locks
+    /// may always use a tenth of the quota. The leader's setting applies. Default: 1 GB.
     pub fn store_quota(self, bytes: u64) -> Self {
         self.with_replica(|replica| replica.quota = bytes)
     }
@@ -165,7 +166,8 @@ impl ChannelBuilder {
     }
 
     /// Sets the time scale of the store's failure detection. A silent leader is replaced after three to
-    /// four times this. At least 100 ms, and more than five round trips. Default: 500 ms.
+    /// four times this. At least 100 ms, and half a round trip. Elections also allow for the measured round
+    /// trip and sync time. Default: 500 ms.
     ///
     /// A disk has stalled if a sync takes ten times this.
     ///

@@ -1,5 +1,6 @@
 //! Whole stores in which the memory of one replica is damaged.
 
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,6 +46,10 @@ impl Host for TestHost {
 
     fn now(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    fn sleep_until(&self, at: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+        Box::pin(tokio::time::sleep(at.saturating_sub(self.now())))
     }
 
     fn wall_clock(&self) -> u64 {
