@@ -43,6 +43,9 @@ struct Calls {
 struct Call {
     to: Uuid,
     deadline: Time,
+    /// Whether it is a step of an operator's command. Nothing repeats such a step, and it can keep
+    /// the replica busy, so it outlasts the silence of a member that is still in the view.
+    is_patient: bool,
     response: oneshot::Sender<Response>,
 }
 
@@ -113,7 +116,8 @@ impl Context {
         }
     }
 
-    /// Calls a replica. Fails once it is silent, and after `timeout`.
+    /// Calls a replica. Fails after `timeout`, and once the replica is silent unless the call is
+    /// [patient](Call::is_patient).
     pub(crate) async fn call(
         &self,
         to: Uuid,
@@ -129,7 +133,10 @@ impl Context {
             }
             calls.last_id += 1;
             let id = calls.last_id;
-            calls.pending.insert(id, Call { to, deadline: self.now() + timeout, response: sender });
+            let is_patient =
+                !matches!(request, Request::Raft(..) | Request::Upload { is_backup: false, .. });
+            let deadline = self.now() + timeout;
+            calls.pending.insert(id, Call { to, deadline, is_patient, response: sender });
             id
         };
         self.send(to, lane, Message::Request(id, lane, request));
@@ -153,7 +160,12 @@ impl Context {
     pub(crate) fn expire_calls(&self, reset: &[Uuid], now: Time) {
         let network = self.network();
         lock(&self.calls).pending.retain(|_, call| {
-            let is_lost = reset.contains(&call.to) || network.peers.is_silent(call.to, now);
+            let is_gone = if call.is_patient && network.peers.is_in_view(call.to) {
+                network.peers.has_stopped(call.to)
+            } else {
+                network.peers.is_silent(call.to, now)
+            };
+            let is_lost = reset.contains(&call.to) || is_gone;
             now < call.deadline && !is_lost && !call.response.is_closed()
         });
     }

@@ -108,6 +108,17 @@ fn damaged_and_truncated_backups_are_refused() {
 }
 
 #[test]
+fn restore_outlasts_a_busy_replica() {
+    simulate(async |net| {
+        let a = Node::start(&net, "A", |builder| builder.voters(1)).await;
+        let client = Node::client(&net).await;
+        let bytes = backup(&client).await;
+        a.host.pause(secs(2));
+        client.restore_store(&mut &bytes[..], true).await.unwrap();
+    });
+}
+
+#[test]
 fn backup_beyond_the_quota_is_refused() {
     simulate(async |net| {
         let old = Node::start(&net, "old", |builder| builder.voters(1)).await;
