@@ -31,7 +31,7 @@ pub(crate) enum Expiry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Maps {
     /// The maps that have entries, by name.
-    maps: BTreeMap<String, Entries>,
+    maps: immutable_chunkmap::map::Map<String, Entries, 16>,
     /// The expiry, map and key of each entry that has an expiry.
     expiries: immutable_chunkmap::map::Map<(Expiry, String, Bytes), (), 32>,
     /// The cost of the entries, and that of `maps` and `expiries` themselves.
@@ -83,10 +83,6 @@ impl Maps {
 
     pub(crate) fn entries(&self, name: &str) -> Entries {
         self.maps.get(name).cloned().unwrap_or_default()
-    }
-
-    pub(super) fn into_maps(self) -> Vec<(String, Entries)> {
-        self.maps.into_iter().collect()
     }
 
     /// Returns the maps from the name `start` on.
@@ -196,7 +192,7 @@ impl Maps {
             if let Some(record) = self.get(name, key) {
                 removed += cost(name, key, &record.value, record.expiry.is_some());
             }
-            let creates_map = write.value.is_some() && !self.maps.contains_key(name);
+            let creates_map = write.value.is_some() && self.maps.get(name).is_none();
             if creates_map && !quota.is_legacy && last_new_map != Some(name) {
                 last_new_map = Some(name);
                 added += map_cost(name);
@@ -236,11 +232,11 @@ impl Maps {
 
     /// Sets or removes an entry, and returns the previous one.
     pub(super) fn set(&mut self, name: &str, key: Bytes, record: Option<Record>) -> Option<Record> {
-        let entries = match self.maps.get_mut(name) {
+        let entries = match self.maps.get_mut_cow(name) {
             Some(entries) => entries,
             None => {
                 self.index_bytes += map_cost(name);
-                self.maps.entry(name.into()).or_default()
+                self.maps.get_or_default_cow(name.into())
             }
         };
         let expiry = record.as_ref().and_then(|record| record.expiry);
@@ -252,7 +248,7 @@ impl Maps {
             None => entries.remove_cow(&key),
         };
         if entries.len() == 0 {
-            self.maps.remove(name);
+            self.maps.remove_cow(&name.to_owned());
             self.index_bytes -= map_cost(name);
         }
         if let Some(previous) = &previous {

@@ -105,6 +105,8 @@ struct Counter {
     is_suspect: bool,
 }
 
+type Counters = immutable_chunkmap::map::Map<String, Counter, 16>;
+
 /// A consequence of a command that clients or watchers must learn of.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -124,7 +126,7 @@ pub(crate) enum Effect {
     ElectionChanged(String),
 }
 
-/// All locks, counters and maps of a store. A clone shares the map entries.
+/// All locks, counters and maps of a store. A clone shares the counters and the maps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) time: u64,
@@ -132,7 +134,7 @@ pub(crate) struct State {
     pub(crate) target_voters: u32,
     pub(crate) sessions: BTreeMap<SessionId, Session>,
     pub(crate) locks: Locks,
-    counters: BTreeMap<String, Counter>,
+    counters: Counters,
     counter_bytes: u64,
     /// A snapshot encodes these separately.
     #[serde(skip)]
@@ -176,7 +178,7 @@ impl State {
             self.maps.end_session(session, self.time, &mut slice, &mut Vec::new());
         }
         self.locks = Locks::default();
-        self.counters.values_mut().for_each(|counter| counter.is_suspect = true);
+        self.counters.iter_mut_cow().for_each(|(_, counter)| counter.is_suspect = true);
         self.missing_counters = MissingCounters::all_suspect();
     }
 
@@ -352,7 +354,7 @@ impl State {
         };
         let (value, result) = match action {
             CounterAction::Delete => {
-                if self.counters.remove(name).is_some() {
+                if self.counters.remove_cow(&name.to_owned()).is_some() {
                     self.counter_bytes = self.counter_bytes.saturating_sub(size);
                 }
                 self.missing_counters.note_deletion(name);
@@ -378,7 +380,7 @@ impl State {
             }
             self.counter_bytes = self.counter_bytes.saturating_add(size);
         }
-        self.counters.insert(name.into(), Counter { value, is_suspect: false });
+        self.counters.insert_cow(name.into(), Counter { value, is_suspect: false });
         Ok(result)
     }
 

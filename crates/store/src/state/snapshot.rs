@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{Entries, MissingCounters, State, page};
+use super::{Counter, Counters, Maps, MissingCounters, State, page};
 use crate::api::Record;
 use crate::message::{Identity, decode, encode};
 
@@ -35,29 +35,78 @@ enum Part {
     End(u64),
     /// Follows the head, unless it has the default value.
     MissingCounters(MissingCounters),
+    /// Version 1 has the counters in the head.
+    Counters(Vec<(String, Counter)>),
 }
 
 /// Yields the chunks of a snapshot's encoding.
 #[derive(Debug)]
 pub(crate) struct Encoder {
     buffer: BytesMut,
-    /// The remaining maps, which are encoded last to first. `None` after the end.
-    maps: Option<Vec<(String, Entries)>>,
-    /// The last encoded key of the current map.
-    after: Option<Bytes>,
+    counters: Counters,
+    maps: Maps,
+    position: Position,
     parts: u64,
+}
+
+/// Where the next part begins.
+#[derive(Debug)]
+enum Position {
+    /// At the counter with this name.
+    Counters(String),
+    /// In the first map from this name on, after this key.
+    Entries(String, Option<Bytes>),
+    Ended,
 }
 
 impl Encoder {
     pub(crate) fn new(Snapshot { identity, mut state }: Snapshot) -> Self {
-        let maps = Some(std::mem::take(&mut state.maps).into_maps());
-        let mut encoder = Self { buffer: MAGIC.into(), maps, after: None, parts: 0 };
+        let counters = std::mem::take(&mut state.counters);
+        let maps = std::mem::take(&mut state.maps);
+        let position = Position::Counters(String::new());
+        let mut encoder = Self { buffer: MAGIC.into(), counters, maps, position, parts: 0 };
         let missing_counters = std::mem::take(&mut state.missing_counters);
         encoder.append(&Part::Head(identity, state));
         if missing_counters != MissingCounters::default() {
             encoder.append(&Part::MissingCounters(missing_counters));
         }
         encoder
+    }
+
+    /// Appends a part with the counters from `start` on, if there are any.
+    fn append_counters(&mut self, start: String) -> Position {
+        let mut next = Position::Entries(String::new(), None);
+        let mut counters = Vec::new();
+        let mut bytes = 0;
+        for (name, counter) in self.counters.range(start..) {
+            if bytes >= CHUNK_BYTES {
+                next = Position::Counters(name.clone());
+                break;
+            }
+            bytes += name.len() + size_of::<Counter>();
+            counters.push((name.clone(), *counter));
+        }
+        if !counters.is_empty() {
+            self.append(&Part::Counters(counters));
+        }
+        next
+    }
+
+    /// Appends a part with the next entries of one map, if it has any, or the end after the last map.
+    fn append_entries(&mut self, start: String, after: Option<&Bytes>) -> Position {
+        let Some((name, entries)) = self.maps.starting_at(start).next() else {
+            self.append(&Part::End(self.parts));
+            return Position::Ended;
+        };
+        let name = name.to_owned();
+        let page = page(entries, &Bytes::new(), after);
+        let Some((last, _)) = page.last() else {
+            // This is the lowest name that follows.
+            return Position::Entries(name + "\0", None);
+        };
+        let next = Position::Entries(name.clone(), Some(last.clone()));
+        self.append(&Part::Entries(name, page));
+        next
     }
 
     fn append(&mut self, part: &Part) {
@@ -73,22 +122,12 @@ impl Iterator for Encoder {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        while self.buffer.len() < CHUNK_BYTES
-            && let Some(maps) = &mut self.maps
-        {
-            let Some((name, entries)) = maps.last() else {
-                self.maps = None;
-                self.append(&Part::End(self.parts));
-                break;
+        while self.buffer.len() < CHUNK_BYTES {
+            self.position = match std::mem::replace(&mut self.position, Position::Ended) {
+                Position::Counters(start) => self.append_counters(start),
+                Position::Entries(start, after) => self.append_entries(start, after.as_ref()),
+                Position::Ended => break,
             };
-            let page = page(entries, &Bytes::new(), self.after.as_ref());
-            self.after = page.last().map(|(key, _)| key.clone());
-            if page.is_empty() {
-                maps.pop();
-            } else {
-                let part = Part::Entries(name.clone(), page);
-                self.append(&part);
-            }
         }
         let len = self.buffer.len().min(CHUNK_BYTES);
         (len > 0).then(|| self.buffer.split_to(len).freeze())
@@ -165,6 +204,12 @@ impl Decoder {
             (Phase::Head, Part::Head(identity, state)) => {
                 Some(Phase::Entries(Snapshot { identity, state }))
             }
+            (Phase::Entries(mut snapshot), Part::Counters(counters)) => {
+                for (name, counter) in counters {
+                    snapshot.state.counters.insert_cow(name, counter);
+                }
+                Some(Phase::Entries(snapshot))
+            }
             (Phase::Entries(mut snapshot), Part::Entries(name, entries)) => {
                 for (key, record) in entries {
                     snapshot.state.maps.set(&name, key, Some(record));
@@ -203,6 +248,26 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counters_and_maps_are_encoded_a_chunk_at_a_time() {
+        let mut state = State::default();
+        for value in 0..2_000 {
+            let name = format!("{value:01000}");
+            let record = Record { value: Bytes::new(), version: 1, expiry: None };
+            state.maps.set(&name, Bytes::new(), Some(record));
+            state.counters.insert_cow(name, Counter { value, is_suspect: false });
+        }
+        let identity = Identity::new(crate::StoreId { created: 1, nonce: 2 }, &[]);
+        let snapshot = Snapshot { identity, state };
+        let mut encoder = Encoder::new(snapshot.clone());
+        let mut decoder = Decoder::default();
+        while let Some(chunk) = encoder.next() {
+            assert!(encoder.buffer.len() < 2 * CHUNK_BYTES);
+            decoder.push(&chunk).unwrap();
+        }
+        assert!(decoder.finish() == Ok(snapshot));
+    }
 
     #[test]
     fn later_format_is_refused() {

@@ -331,3 +331,23 @@ impl StorageBackend for File {
         Ok(self.change(Change::Write(offset as usize, data.to_vec()))?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::types::Vote;
+    use crate::storage::Write;
+    use crate::storage::tests::{entry, reset};
+
+    #[test]
+    fn entry_or_vote_takes_one_sync() {
+        let disk = SimulatedDisk::default();
+        let (mut database, _) = disk.open().unwrap();
+        database.commit([reset()].iter()).unwrap();
+        for write in [Write::Append(vec![entry(1, 100_000)]), Write::Vote(Vote::new(2, 1))] {
+            let before = disk.syncs.load(Ordering::Relaxed);
+            database.commit([write].iter()).unwrap();
+            assert_eq!(disk.syncs.load(Ordering::Relaxed), before + 1);
+        }
+    }
+}

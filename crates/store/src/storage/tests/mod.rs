@@ -19,7 +19,7 @@ pub(super) fn indices(entries: &[Entry]) -> Vec<u64> {
     entries.iter().map(|entry| entry.log_id.index).collect()
 }
 
-fn reset() -> Write {
+pub(super) fn reset() -> Write {
     Write::Reset(Meta { cluster: "test".into(), id: 1, store: None, has_copy: true })
 }
 
