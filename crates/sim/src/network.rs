@@ -23,6 +23,8 @@ const UDP_HEADER: usize = 8;
 const ETHERNET_HEADER: usize = 14;
 /// The queue of the switch port towards a host that has a [rate](Network::set_host_rate), in bytes.
 const HOST_PORT_QUEUE: u64 = 256 * 1024;
+/// The bytes that may wait for the link of such a host, as in the UDP send queue of a driver.
+const HOST_SEND_QUEUE: usize = 16_000_000;
 
 /// The properties of the one-way path between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -175,10 +177,17 @@ impl Network {
     }
 
     /// Queues a datagram of `length` bytes on the link from `host` to the switch, and returns the time
-    /// at which it has left the host. A multicast crosses that link once.
-    pub fn departure(&mut self, host: Host, length: usize, now: Time) -> Time {
+    /// at which it has left the host. A multicast crosses that link once. Returns `None` if the
+    /// datagram is dropped, because the queue is full.
+    pub fn departure(&mut self, host: Host, length: usize, now: Time) -> Option<Time> {
+        if let Some(uplink) = self.uplinks.get(&host)
+            && uplink.busy_until.since(now) >= transmission_time(HOST_SEND_QUEUE, uplink.rate)
+        {
+            self.path_drops += 1;
+            return None;
+        }
         let frames = self.default_link.ip_packets(length).map(|size| size + ETHERNET_HEADER);
-        self.uplink_end(host, frames.sum(), now)
+        Some(self.uplink_end(host, frames.sum(), now))
     }
 
     fn uplink_end(&mut self, host: Host, length: usize, now: Time) -> Time {
@@ -440,6 +449,16 @@ mod tests {
         let arrived: usize =
             senders.map(|from| net.arrivals(from, B, 1_000, Time::ZERO, &mut rng).len()).sum();
         assert_eq!(arrived, 10);
+    }
+
+    #[test]
+    fn full_send_queue_of_a_host_drops_datagrams() {
+        let mut net = Network::new(Link::lan());
+        net.set_host_rate(A, Some(1_000_000));
+        // With its headers, each datagram has 10,000 bytes.
+        let mut queued = |now| (0..2_000).filter_map(|_| net.departure(A, 9_958, now)).count();
+        assert_eq!(queued(Time::ZERO), 1_600);
+        assert_eq!(queued(Time::ZERO + Duration::from_secs(1)), 100);
     }
 
     #[test]

@@ -52,15 +52,26 @@ pub enum CheckScope {
     AtRest,
 }
 
-/// An outgoing datagram. Those of bulk traffic are smaller than 1 KB.
+/// An outgoing datagram. Those that are not urgent are smaller than 1 KB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Datagram {
     /// The recipient, which need not be in the view.
     pub to: Uuid,
     /// The content.
     pub payload: Bytes,
-    /// Whether congestion control may delay it.
-    pub is_bulk: bool,
+    /// How it is scheduled on a congested path.
+    pub priority: Priority,
+}
+
+/// The queue of a [`Datagram`]. No queue may wait for another to drain, or for the application's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// Heartbeats, votes, lease renewals and acknowledgements, which precede all data.
+    Urgent,
+    /// Operations and log entries.
+    Interactive,
+    /// Snapshots and watches.
+    Bulk,
 }
 
 /// A member of the view that uses the store.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Outcome, Record, Rejection, Update, Watch, WatchId};
 use crate::health::DiskInfo;
+use crate::host::Priority;
 use crate::replica::types::{LogId, Node, NodeId, SnapshotMeta, Types, Vote};
 use crate::state::{Decoder, Operation, RequestId, SessionId, StateHash};
 use crate::status::StoreId;
@@ -56,9 +57,14 @@ pub(crate) enum Frame {
 }
 
 impl Frame {
-    /// Returns whether congestion control may delay the frame.
-    pub(crate) fn is_bulk(&self) -> bool {
-        matches!(self, Self::Chunk(Lane::Data | Lane::Bulk, _))
+    /// Returns the frame's priority. All chunks of a stream have the same one, because a chunk that
+    /// is overtaken counts as lost.
+    pub(crate) fn priority(&self) -> Priority {
+        match self {
+            Self::Chunk(Lane::Data, _) => Priority::Interactive,
+            Self::Chunk(Lane::Bulk, _) => Priority::Bulk,
+            _ => Priority::Urgent,
+        }
     }
 
     pub(crate) fn encode(&self) -> Bytes {

@@ -153,7 +153,7 @@ fn close(conn: ConnId, state: State, out: &mut Out) {
     match state {
         State::Connecting(_) => out.abort(conn),
         State::Connected(_) | State::Accepted(_) => {
-            out.write(conn, Bytes::from_static(&[GRACEFUL_CLOSE]));
+            out.write(conn, Bytes::from_static(&[GRACEFUL_CLOSE]), super::TrafficClass::Last);
             out.raw.push_back(RawOp::Close { conn, how: Closing::Orderly });
         }
     }

@@ -4,11 +4,11 @@
 //! file descriptor until it times out. Frames that need a further attempt wait in a queue.
 //! Connections to members of the view are not limited, and never wait.
 
+use super::frames::StreamFrame;
 use super::links::Links;
 use super::out::Out;
 use crate::{DropReason, Duration, Time};
 use alloc::collections::VecDeque;
-use bytes::Bytes;
 use core::net::SocketAddr;
 
 /// The maximum number of connection attempts to non-members.
@@ -26,7 +26,7 @@ pub(super) type IsMember<'a> = &'a mut dyn FnMut(SocketAddr) -> bool;
 pub(super) struct Dialer {
     /// The peers with the start of their attempts, oldest first. Some attempts may have ended.
     attempts: VecDeque<(SocketAddr, Time)>,
-    waiting: VecDeque<(SocketAddr, Bytes)>,
+    waiting: VecDeque<(SocketAddr, StreamFrame)>,
 }
 
 impl Dialer {
@@ -35,7 +35,7 @@ impl Dialer {
     pub(super) fn send(
         &mut self,
         now: Time,
-        (to, frame): (SocketAddr, Bytes),
+        (to, frame): (SocketAddr, StreamFrame),
         links: &mut Links,
         is_member: IsMember<'_>,
         out: &mut Out,

@@ -1,9 +1,24 @@
 //! Encodes outgoing packets into a reusable buffer.
 
+use super::TrafficClass;
 use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;
 use crate::wire::{Address, Context, FrameWriter};
 use bytes::{Bytes, BytesMut};
+
+/// A length-prefixed frame for a TCP connection.
+#[derive(Clone, Debug)]
+pub(super) struct StreamFrame {
+    pub(super) bytes: Bytes,
+    pub(super) class: TrafficClass,
+}
+
+impl StreamFrame {
+    /// Creates a frame of the class [`TrafficClass::Ordered`].
+    pub(super) fn ordered(bytes: Bytes) -> Self {
+        Self { bytes, class: TrafficClass::Ordered }
+    }
+}
 
 /// The contents of an outgoing packet.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +35,16 @@ impl<'a> Packet<'a> {
             Packet::Frame(f) => &f.route,
             Packet::Run(r) => &r.route,
         }
+    }
+
+    fn class(self) -> TrafficClass {
+        let class = match self {
+            Packet::Frame(f) => {
+                f.messages.iter().map(TrafficClass::of).reduce(TrafficClass::combine)
+            }
+            Packet::Run(r) => r.start.dest.map(|dest| TrafficClass::of_unicasts_to(dest.member)),
+        };
+        class.unwrap_or(TrafficClass::Ordered)
     }
 
     /// Returns a generous estimate of the encoded size, in bytes.
@@ -67,13 +92,13 @@ impl FrameBuffer {
     }
 
     /// Encodes a packet for a stream, with a length prefix.
-    pub(super) fn length_prefixed(&mut self, packet: Packet<'_>) -> Bytes {
+    pub(super) fn length_prefixed(&mut self, packet: Packet<'_>) -> StreamFrame {
         self.reserve_for(packet);
         encode_frame_length(0, &mut self.chunk);
         self.encode(packet);
         let length = (self.chunk.len() - LENGTH_PREFIX) as u32;
         self.chunk[..LENGTH_PREFIX].copy_from_slice(&length.to_be_bytes());
-        self.chunk.split().freeze()
+        StreamFrame { bytes: self.chunk.split().freeze(), class: packet.class() }
     }
 
     fn reserve_for(&mut self, packet: Packet<'_>) {

@@ -3,6 +3,7 @@
 //! Two members keep one connection between them. If both connect at the same time, one connection
 //! is rejected, and its frames are retransmitted on the surviving one.
 
+use super::frames::StreamFrame;
 use super::out::Out;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
@@ -17,7 +18,8 @@ use core::time::Duration;
 pub struct LinkConfig {
     /// The maximum number of unwritten bytes per peer. Further frames are dropped. Frames of up to
     /// [`LinkConfig::SMALL`] bytes may use twice this limit, so that control traffic is still
-    /// queued while data is stuck. Default 32 MiB.
+    /// queued while data is stuck. Urgent frames and those of the store have a further 4 MiB, which
+    /// no data can fill. Default 32 MiB.
     pub max_send_queue: usize,
     /// The maximum size of a received frame, in bytes. A larger frame closes the connection. Memory
     /// is allocated for received data, never for an announced length. Default 64 MiB.
@@ -59,6 +61,10 @@ impl LinkConfig {
     pub const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(120);
     /// The maximum size of a small frame, in bytes; see [`LinkConfig::max_send_queue`].
     pub const SMALL: usize = 2048;
+    /// The bytes of a send queue that the application's messages cannot use.
+    pub(super) const RESERVE: usize = 4 << 20;
+    /// The unwritten bytes above which a connection has a backlog that is worth overtaking.
+    pub(super) const BACKLOG: usize = 16 << 10;
     /// The maximum size of a frame on a layer's own connection, in bytes. A frame of FD_SOCK2 holds
     /// only a header, two addresses and the cluster name.
     pub(super) const MAX_LAYER_FRAME: usize = 64 << 10;
@@ -172,29 +178,36 @@ impl Link {
         &mut self,
         now: Time,
         to: SocketAddr,
-        frame: Bytes,
+        frame: StreamFrame,
         config: &LinkConfig,
         out: &mut Out,
     ) {
-        if !self.has_capacity(frame.len(), config) {
+        if !self.has_capacity(&frame, config) {
             return out.unsent(now, Some(to), DropReason::OverLimit);
         }
         self.used = now;
-        self.in_flight += frame.len();
+        self.in_flight += frame.bytes.len();
         if self.phase != Phase::Established {
             // If the buffer is full, the reliable protocols recover the frame.
             let _buffered = self.resend_buffer.push(frame.clone());
         }
-        out.write(self.conn, frame);
+        out.write(self.conn, frame.bytes, frame.class);
     }
 
-    /// Returns whether the send queue can take a frame of `len` bytes.
-    fn has_capacity(&self, len: usize, config: &LinkConfig) -> bool {
+    /// Returns whether the send queue can take `frame`.
+    fn has_capacity(&self, frame: &StreamFrame, config: &LinkConfig) -> bool {
+        let len = frame.bytes.len();
         let limit = match self.phase {
             Phase::Connecting => LinkConfig::MAX_RESEND_BYTES.min(config.max_send_queue),
             Phase::Unconfirmed | Phase::Established => config.max_send_queue,
         };
-        let limit = if len <= LinkConfig::SMALL { 2 * limit } else { limit };
+        let limit = if !frame.class.carries_application_data() {
+            limit.saturating_mul(2).saturating_add(LinkConfig::RESERVE)
+        } else if len <= LinkConfig::SMALL {
+            limit.saturating_mul(2)
+        } else {
+            limit
+        };
         self.in_flight + len <= limit
     }
 }
@@ -203,23 +216,23 @@ impl Link {
 /// reliable protocols recover any frames beyond that.
 #[derive(Debug, Default)]
 pub(super) struct ResendBuffer {
-    frames: VecDeque<Bytes>,
+    frames: VecDeque<StreamFrame>,
     bytes: usize,
 }
 
 impl ResendBuffer {
     /// Adds a frame. Returns `false` if it does not fit.
-    pub(super) fn push(&mut self, frame: Bytes) -> bool {
-        let fits = self.bytes + frame.len() <= LinkConfig::MAX_RESEND_BYTES;
+    pub(super) fn push(&mut self, frame: StreamFrame) -> bool {
+        let fits = self.bytes + frame.bytes.len() <= LinkConfig::MAX_RESEND_BYTES;
         if fits {
-            self.bytes += frame.len();
+            self.bytes += frame.bytes.len();
             self.frames.push_back(frame);
         }
         fits
     }
 
     /// Returns the frames in order.
-    pub(super) fn into_frames(self) -> impl Iterator<Item = Bytes> {
+    pub(super) fn into_frames(self) -> impl Iterator<Item = StreamFrame> {
         self.frames.into_iter()
     }
 }

@@ -13,11 +13,12 @@
 //! Invalid data, silence or a stuck peer affect only that peer's connection, and use at most a
 //! bounded queue.
 
+use super::frames::StreamFrame;
 use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
 use super::non_members::{NonMember, Usage};
 use super::out::Out;
 use super::peer::{IncomingDecision, Peer, State, Unidentified};
-use super::{Port, RawEvent, RawOp};
+use super::{Port, RawEvent, RawOp, TrafficClass};
 use crate::stack::net::{ConnId, without_scope as key};
 use crate::stack::timers::{TimerKey, Timers};
 use crate::wire::tcp::{Handshake, StreamDecoder, StreamItem};
@@ -126,13 +127,19 @@ impl Links {
         }
     }
 
+    /// Returns whether more than [`LinkConfig::BACKLOG`] bytes for the peer are unwritten.
+    pub(super) fn is_backlogged(&self, peer: SocketAddr) -> bool {
+        let state = self.peers.get(&key(peer)).map(|p| &p.state);
+        matches!(state, Some(State::Active { link, .. }) if link.in_flight > LinkConfig::BACKLOG)
+    }
+
     /// Returns the peers that have a connection.
     pub(super) fn connected_peers(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.peers.iter().filter(|(_, p)| matches!(p.state, State::Active { .. })).map(|(a, _)| *a)
     }
 
     /// Sends a length-prefixed frame, connecting first if necessary. The frame may be lost.
-    pub(super) fn send(&mut self, now: Time, to: SocketAddr, frame: Bytes, out: &mut Out) {
+    pub(super) fn send(&mut self, now: Time, to: SocketAddr, frame: StreamFrame, out: &mut Out) {
         let Some(frame) = self.send_without_connecting(now, to, frame, out) else { return };
         self.connect(now, to, out);
         if let Some(State::Active { link, .. }) = self.peers.get_mut(&key(to)).map(|p| &mut p.state)
@@ -146,9 +153,9 @@ impl Links {
         &mut self,
         now: Time,
         to: SocketAddr,
-        frame: Bytes,
+        frame: StreamFrame,
         out: &mut Out,
-    ) -> Option<Bytes> {
+    ) -> Option<StreamFrame> {
         if self.closed {
             out.unsent(now, Some(to), DropReason::NotConnected);
             return None;
@@ -185,7 +192,7 @@ impl Links {
         out.raw.push_back(RawOp::Connect { conn, port: self.port, to });
         let mut link = Link::connecting(conn, self.config.max_frame, now);
         link.in_flight = self.handshake.len();
-        out.write(conn, self.handshake.clone());
+        out.write(conn, self.handshake.clone(), TrafficClass::Urgent);
         self.arm(conn, now + self.config.connect_timeout);
         self.conns.insert(conn, peer);
         self.peers.insert(peer, Peer { state: State::Active { link, standby: None }, backoff });

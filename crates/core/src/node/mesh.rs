@@ -6,10 +6,10 @@ use super::frames::{FrameBuffer, Packet};
 use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
-use super::{Port, RawEvent};
+use super::{Port, RawEvent, TrafficClass};
 use crate::Stack;
 use crate::Time;
-use crate::stack::net::{NetEvent, Route};
+use crate::stack::net::{NetEvent, OutFrame, Route};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -29,6 +29,54 @@ impl Mesh {
         Self { links, dialer: Dialer::default(), buffer: FrameBuffer::new(config.wire) }
     }
 
+    /// Sends a bundle of messages, in several frames if some of them should overtake others. The
+    /// messages of the last frame remain in `bundle`.
+    pub(super) fn send_messages(
+        &mut self,
+        now: Time,
+        bundle: &mut OutFrame,
+        is_member: IsMember<'_>,
+        out: &mut Out,
+    ) {
+        if !self.should_split(bundle) {
+            return self.send(now, Packet::Frame(bundle), is_member, out);
+        }
+        // Reliable unicasts stay together, because their seqnos must arrive in order.
+        let part_of = |message: &crate::Message| match TrafficClass::of(message) {
+            TrafficClass::OrderedUnicast => TrafficClass::Unicast,
+            class => class,
+        };
+        let mut rest = core::mem::take(&mut bundle.messages);
+        while let Some(part) = rest.iter().map(part_of).min() {
+            bundle.messages = rest.extract_if(.., |message| part_of(message) == part).collect();
+            self.send(now, Packet::Frame(bundle), is_member, out);
+        }
+    }
+
+    /// Returns whether `bundle` mixes traffic classes that need their own frames. Without a backlog,
+    /// one frame is cheaper.
+    fn should_split(&self, bundle: &OutFrame) -> bool {
+        let [first, others @ ..] = &bundle.messages[..] else { return false };
+        if others.is_empty() {
+            return false;
+        }
+        let class = TrafficClass::of(first);
+        if others.iter().all(|message| TrafficClass::of(message) == class) {
+            return false;
+        }
+        // In another queue, such a message could be overtaken by its successors, and appear lost.
+        let needs_own_queue =
+            |class| matches!(class, TrafficClass::Interactive | TrafficClass::Bulk);
+        if bundle.messages.iter().map(TrafficClass::of).any(needs_own_queue) {
+            return true;
+        }
+        match &bundle.route {
+            Route::Peer(to) | Route::PeerUnfragmented(to) => self.links.is_backlogged(*to),
+            Route::Peers(all) => all.iter().any(|to| self.links.is_backlogged(*to)),
+            Route::Multicast | Route::MulticastAndPeers(_) => true,
+        }
+    }
+
     /// Sends a packet, encoding it once for all recipients. The TCP transport lists the recipients
     /// explicitly; [`Route::Multicast`] sends to every connected peer.
     pub(super) fn send(
@@ -38,22 +86,22 @@ impl Mesh {
         is_member: IsMember<'_>,
         out: &mut Out,
     ) {
-        let bytes = self.buffer.length_prefixed(packet);
+        let frame = self.buffer.length_prefixed(packet);
         let mut send = |to: SocketAddr, frame| {
             if let Some(frame) = self.links.send_without_connecting(now, to, frame, out) {
                 self.dialer.send(now, (to, frame), &mut self.links, is_member, out);
             }
         };
         match packet.route() {
-            Route::Peer(to) | Route::PeerUnfragmented(to) => send(*to, bytes),
+            Route::Peer(to) | Route::PeerUnfragmented(to) => send(*to, frame),
             Route::Peers(all) => {
                 for to in all {
-                    send(*to, bytes.clone());
+                    send(*to, frame.clone());
                 }
             }
             Route::Multicast | Route::MulticastAndPeers(_) => {
                 for to in self.links.connected_peers().collect::<Vec<_>>() {
-                    self.links.send(now, to, bytes.clone(), out);
+                    self.links.send(now, to, frame.clone(), out);
                 }
             }
         }

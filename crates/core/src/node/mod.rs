@@ -20,12 +20,16 @@ mod peer;
 pub mod raw;
 mod send_windows;
 mod streams;
+mod traffic_class;
+mod write_queue;
 
 pub use crate::stack::net::TransportKind;
 pub use link::LinkConfig;
 pub use non_members::eviction_candidate;
 pub use raw::{Bound, Closing, DatagramDest, Port, RawEvent, RawOp};
 pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
+pub use traffic_class::TrafficClass;
+pub use write_queue::WriteQueue;
 
 use crate::Rejection;
 use crate::stack::net::{NetEvent, NetOp, StreamEvent, StreamOp};
@@ -273,8 +277,8 @@ impl Node {
                 io.send(now, Packet::Frame(&f), out);
                 self.stack.inner.spare_frames.recycle(f.messages);
             }
-            (NetOp::Frame(f), TransportIo::Mesh(io), _) => {
-                io.send(now, Packet::Frame(&f), is_member, out);
+            (NetOp::Frame(mut f), TransportIo::Mesh(io), _) => {
+                io.send_messages(now, &mut f, is_member, out);
                 self.stack.inner.spare_frames.recycle(f.messages);
             }
             (NetOp::Run(r), TransportIo::Datagrams(io), _) => io.send(now, Packet::Run(&r), out),

@@ -1,6 +1,6 @@
 //! The output of a node's network I/O: driver operations, trace events and counters.
 
-use crate::node::{Closing, RawOp};
+use crate::node::{Closing, RawOp, TrafficClass};
 use crate::stack::net::ConnId;
 use crate::{DropReason, Time, Trace};
 use alloc::collections::VecDeque;
@@ -62,8 +62,8 @@ impl Out {
         self.trace(now, || Trace::Unsent { to, why });
     }
 
-    pub(super) fn write(&mut self, conn: ConnId, bytes: Bytes) {
-        self.raw.push_back(RawOp::Write { conn, bytes });
+    pub(super) fn write(&mut self, conn: ConnId, bytes: Bytes, class: TrafficClass) {
+        self.raw.push_back(RawOp::Write { conn, bytes, class });
     }
 
     #[cold]
@@ -79,7 +79,7 @@ impl Out {
     /// Writes the graceful-close marker if the wire format has one, then closes the connection.
     pub(super) fn close_gracefully(&mut self, conn: ConnId) {
         if self.wire.announces_close() {
-            self.write(conn, Bytes::from_static(&[0xff, 0xff, 0xff, 0xfb]));
+            self.write(conn, Bytes::from_static(&[0xff, 0xff, 0xff, 0xfb]), TrafficClass::Last);
         }
         self.raw.push_back(RawOp::Close { conn, how: Closing::Orderly });
     }

@@ -1,5 +1,6 @@
 //! The byte-level interface between a [node](crate::node::Node) and its driver.
 
+use super::TrafficClass;
 use crate::stack::net::ConnId;
 use crate::stack::provider::ProviderRequest;
 use crate::wire::ProtId;
@@ -84,14 +85,16 @@ pub enum RawOp {
         /// The remote address.
         to: SocketAddr,
     },
-    /// Writes to a connection. The driver queues data per connection, so that a stuck one does not
-    /// delay the others, and holds data written before `Connected`. It reports progress with
-    /// [`RawEvent::Written`].
+    /// Writes a frame to a connection. The driver has a [`WriteQueue`](super::WriteQueue) per
+    /// connection, so that a stuck one does not delay the others, and holds data written before
+    /// `Connected`. It reports progress with [`RawEvent::Written`].
     Write {
         /// The connection.
         conn: ConnId,
         /// The data. All recipients of a multicast share one buffer.
         bytes: Bytes,
+        /// Which queued frames it may overtake.
+        class: TrafficClass,
     },
     /// Closes a connection.
     Close {

@@ -3,6 +3,7 @@
 //! FD_SOCK2 is such a layer. All handles that it opens to a peer share one connection, which the
 //! peer may use too.
 
+use super::frames::StreamFrame;
 use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
@@ -103,7 +104,7 @@ impl Streams {
             let mut bytes = BytesMut::with_capacity(4 + frame.len());
             encode_frame_length(frame.len(), &mut bytes);
             bytes.extend_from_slice(frame);
-            self.links.send(now, peer, bytes.freeze(), out);
+            self.links.send(now, peer, StreamFrame::ordered(bytes.freeze()), out);
         }
     }
 

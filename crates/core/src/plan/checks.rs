@@ -347,6 +347,11 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             let what = "no FRAG2 above UDP: messages that do not fit in a datagram are refused";
             problems.push(PlanProblem::warning(&[("UDP", "")], what));
         }
+        None if plan.find("TCP").is_some() && plan.find("DATAGRAM").is_some() => {
+            let what = "no FRAG2 above TCP: nothing can overtake a message that is being written, so \
+                        a large one delays the store and can end leases";
+            problems.push(PlanProblem::warning(&[("TCP", "")], what));
+        }
         Some(_) | None => {}
     }
 }

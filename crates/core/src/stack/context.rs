@@ -89,6 +89,12 @@ impl Cx<'_> {
         self.inner.out.push(Work::Down(self.me, slot));
     }
 
+    /// Like [`Cx::send_down`], with [`Priority::Urgent`](crate::Priority::Urgent). A reliable layer
+    /// below resets the priority if it assigns a seqno.
+    pub fn send_urgent(&mut self, msg: impl Into<Message>) {
+        self.send_down(Message { priority: crate::Priority::Urgent, ..msg.into() });
+    }
+
     /// Sends a batch up, starting at the layer above this one.
     pub fn deliver_up(&mut self, batch: Batch) {
         if !batch.is_empty() {

@@ -35,20 +35,29 @@ pub struct Message {
     pub priority: Priority,
 }
 
-/// How the UDP transport schedules a message on a congested path. Other transports honour only
-/// [`Priority::AfterMulticasts`].
+/// How the transport schedules a message on a congested path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Priority {
-    /// Sent immediately. For small messages of protocols, such as heartbeats and acknowledgements.
+    /// For small messages of protocols. UDP sends them immediately. On TCP they follow the queued
+    /// data, because a seqno that overtook its message would cause a retransmission.
     #[default]
     Control,
-    /// Sent before queued data, or dropped if the original message is itself still queued.
+    /// UDP sends it before queued data, or drops it if the original message is itself still queued.
+    /// TCP treats it as data.
     Retransmission,
     /// Sent in order with the other data for the same destination.
     Data,
     /// A control unicast that reveals this member's last multicast seqno. It follows the bundled
     /// and queued multicasts, which would otherwise appear lost.
     AfterMulticasts,
+    /// Precedes all queued data on every transport. For small messages that say nothing about that
+    /// data, such as heartbeats and acknowledgements. The protocol must bound their volume.
+    Urgent,
+    /// Has its own queue, which shares the path equally with the other busy queues. Light traffic
+    /// therefore goes next, and heavy traffic starves nothing. For unicasts without a seqno.
+    Interactive,
+    /// Like [`Priority::Interactive`], in a further queue for long transfers.
+    Bulk,
 }
 
 /// The two sequence numbers of a totally ordered message.

@@ -8,6 +8,7 @@ pub mod capabilities;
 pub mod digest;
 pub mod endpoint;
 pub mod extension;
+pub(crate) mod fair_share;
 pub mod foreign_traffic;
 pub mod group;
 pub mod message;

@@ -9,17 +9,15 @@ type Entry = (Transport, Disturbance, &'static [Victim]);
 
 /// The cells that fail in virtual time. The tests fail if one of them passes.
 const IN_VIRTUAL_TIME: &[Entry] = &[
-    (Tcp, BulkTopic, &[Lock, StoreWrite]),
-    (Tcp, RawFlood, &[StoreWrite]),
-    (Tcp, LargeMessage, &[StoreWrite, Publish]),
-    (Tcp, LargeReplies, &[Lock, StoreWrite, Rpc, Publish]),
+    (Tcp, LargeMessage, &[Publish]),
+    (Tcp, LargeReplies, &[Rpc, Publish]),
     (Tcp, OverloadedMethod, &[Goodput]),
     (Tcp, StuckSubscriptions, &[Publish]),
     (Tcp, FrozenMember, &[Publish]),
     (Tcp, SlowLink, &[Publish]),
     (Udp, BulkTopic, &[Publish]),
     (Udp, LargeMessage, &[Publish]),
-    (Udp, LargeReplies, &[Lock, StoreWrite, Rpc, Publish]),
+    (Udp, LargeReplies, &[Rpc, Publish]),
     (Udp, OverloadedMethod, &[Goodput]),
     (Udp, StuckSubscriptions, &[Publish]),
     (Udp, FrozenMember, &[Publish]),
@@ -29,8 +27,7 @@ const IN_VIRTUAL_TIME: &[Entry] = &[
 /// Further cells that fail with real processes, in some runs or in all.
 const WITH_PROCESSES: &[Entry] = &[
     (Tcp, BulkTopic, &[Rpc, Publish]),
-    (Tcp, RawFlood, &[Lock, Publish]),
-    (Tcp, LargeMessage, &[Lock]),
+    (Tcp, RawFlood, &[Publish]),
     (Tcp, FrozenMember, &[StoreWrite]),
     (Tcp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
     (Udp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),

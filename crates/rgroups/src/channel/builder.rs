@@ -470,10 +470,10 @@ impl ChannelBuilder {
             }
             None => self.config.apply_environment()?,
         }
-        self.config.check()?;
         for extension in &self.extensions {
             extension.configure(&mut self.config, cluster)?;
         }
+        self.config.check()?;
         if kind == NodeKind::Observer {
             *self.config.plan_mut() = self.config.plan().for_observer();
         }

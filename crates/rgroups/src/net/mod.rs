@@ -18,6 +18,7 @@ pub(crate) mod tcp_conn;
 mod tests;
 mod throttle;
 pub(crate) mod udp;
+mod unsent_limit;
 mod watch;
 
 use bind::LocalIp;
@@ -550,7 +551,9 @@ impl Net {
                 let blackhole = self.faults.blocks_stream(to);
                 self.streams.connect(conn, port, to, blackhole, &mut self.counters);
             }
-            RawOp::Write { conn, bytes } => self.streams.write(conn, bytes, &mut self.counters),
+            RawOp::Write { conn, bytes, class } => {
+                self.streams.write(conn, bytes, class, &mut self.counters)
+            }
             RawOp::Close { conn, how } => self.streams.close(conn, how),
             RawOp::Finished => self.streams.finish(),
         }

@@ -81,6 +81,15 @@ pub(super) fn set_user_timeout(socket: &Socket, timeout: Duration) -> io::Result
     set(socket, level, name, timeout.as_millis().div_ceil(unit_ms).try_into().unwrap_or(c_int::MAX))
 }
 
+/// Makes the kernel take writes to a TCP connection only while fewer than `bytes` are unsent
+/// (`TCP_NOTSENT_LOWAT`). Unacknowledged bytes do not count. Only Linux applies such a limit to writes.
+/// A failure is ignored, because the connection works without it.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(super) fn limit_unsent(stream: &mio::net::TcpStream, bytes: usize) {
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes as u32);
+}
+
 /// Makes `socket` receive only the multicast groups that it has joined, which is the default except
 /// on Linux. A failure is ignored: emulators lack the option, and members discard foreign packets.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]

@@ -14,7 +14,7 @@ use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use rgroups_core::Rejection;
-use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
+use rgroups_core::node::{Closing, Port, RawEvent, RawOp, TrafficClass};
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::wire::ProtId;
 use rgroups_security::stream::Side;
@@ -659,9 +659,15 @@ impl Streams {
         self.emit(RawEvent::ConnectFailed { conn, refused });
     }
 
-    pub(crate) fn write(&mut self, id: ConnId, bytes: Bytes, counters: &mut NetCounters) {
+    pub(crate) fn write(
+        &mut self,
+        id: ConnId,
+        bytes: Bytes,
+        class: TrafficClass,
+        counters: &mut NetCounters,
+    ) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
-        conn.push(bytes);
+        conn.push(bytes, class);
         if conn.queued() > QUEUE_LIMIT {
             counters.errors += 1;
             self.remove(id);
@@ -680,6 +686,7 @@ impl Streams {
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
                 conn.phase = Phase::Draining { until, write_closed: false };
+                conn.lift_unsent_limit();
                 self.dirty.insert(id);
             }
             (Phase::Open, Closing::AfterPeer) => {

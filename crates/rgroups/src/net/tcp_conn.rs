@@ -1,16 +1,16 @@
 //! One TCP connection: its phase, write queue and reads.
 
 use super::copier::Copier;
-use super::mmsg;
 use super::throttle::Throttle;
-use bytes::{Buf, Bytes, BytesMut};
+use super::unsent_limit::UnsentLimit;
+use super::{mmsg, sockopt};
+use bytes::{Bytes, BytesMut};
 #[cfg(unix)]
 use libc::{EINPROGRESS, ENOBUFS};
 use mio::net::TcpStream;
-use rgroups_core::node::Port;
+use rgroups_core::node::{Port, TrafficClass, WriteQueue};
 use rgroups_security::Rejected;
 use rgroups_security::stream::{self, Session, Side};
-use std::collections::VecDeque;
 use std::io;
 use std::io::{ErrorKind, IoSlice};
 use std::net::{Shutdown, SocketAddr};
@@ -77,9 +77,8 @@ pub(crate) struct Conn {
     pub(crate) remote: SocketAddr,
     layer: Layer,
     /// The plaintext that is neither written nor encrypted yet.
-    queue: VecDeque<Bytes>,
-    /// The total size of `queue`, in bytes.
-    queued: usize,
+    queue: WriteQueue,
+    unsent_limit: UnsentLimit,
     writable: bool,
     input: Input,
     /// Set for an incoming connection of a protected member, until its peer is authenticated.
@@ -123,7 +122,10 @@ impl Conn {
         (remote, side): (SocketAddr, Side),
         layer: Layer,
     ) -> Self {
-        let (queue, peer) = (VecDeque::new(), (side == Side::Client).then_some(remote));
+        let peer = (side == Side::Client).then_some(remote);
+        if let Some(stream) = &stream {
+            sockopt::limit_unsent(stream, UnsentLimit::MIN);
+        }
         Self {
             stream,
             token,
@@ -132,8 +134,8 @@ impl Conn {
             peer,
             remote,
             layer,
-            queue,
-            queued: 0,
+            queue: WriteQueue::default(),
+            unsent_limit: UnsentLimit::new(Instant::now()),
             writable: true,
             input: Input::Unknown,
             unauthenticated: None,
@@ -169,20 +171,27 @@ impl Conn {
     }
 
     pub(crate) fn queued(&self) -> usize {
-        self.queued
+        self.queue.len()
     }
 
-    pub(crate) fn push(&mut self, bytes: Bytes) {
-        if !bytes.is_empty() && !matches!(self.phase, Phase::Muted { .. }) {
-            self.queued += bytes.len();
-            self.queue.push_back(bytes);
+    pub(crate) fn push(&mut self, bytes: Bytes, class: TrafficClass) {
+        if !matches!(self.phase, Phase::Muted { .. }) {
+            self.queue.push(bytes, class);
+        }
+    }
+
+    /// Lets the kernel take the queue of a closing connection, because it continues to send after
+    /// the socket is closed.
+    pub(crate) fn lift_unsent_limit(&mut self) {
+        if let Some(stream) = &self.stream {
+            sockopt::limit_unsent(stream, UnsentLimit::MAX);
+            self.writable = true;
         }
     }
 
     /// Discards all queued output.
     pub(crate) fn drop_queue(&mut self) {
         self.queue.clear();
-        self.queued = 0;
     }
 
     /// Records that the socket has become writable.
@@ -223,13 +232,22 @@ impl Conn {
                 return Ok(0);
             }
         }
+        if matches!(self.phase, Phase::Open)
+            && self.unsent_limit.needs_update(self.queue.len())
+            && self.unsent_limit.update(Instant::now())
+        {
+            sockopt::limit_unsent(stream, self.unsent_limit.bytes());
+        }
         let mut written = 0;
         while self.writable && (!self.queue.is_empty() || matches!(self.layer, Layer::Tls(_))) {
             let mut slices = [IoSlice::new(&[]); SLICES];
-            let n = self.queue.len().min(SLICES);
-            for (slice, bytes) in slices.iter_mut().zip(&self.queue) {
-                *slice = IoSlice::new(bytes);
-            }
+            let batch_size = match &self.layer {
+                Layer::Tls(session) if session.wants_write() => 0,
+                // TLS takes what it is offered, whether or not the kernel does.
+                Layer::Tls(_) => self.unsent_limit.bytes(),
+                Layer::PlainUnchecked | Layer::Plain => usize::MAX,
+            };
+            let n = fill_slices(&mut slices, &self.queue, batch_size);
             let result = match &mut self.layer {
                 Layer::Tls(session) if session.wants_write() => {
                     *system_calls += 1;
@@ -253,8 +271,8 @@ impl Conn {
             match result {
                 Ok(n) => {
                     written += n;
-                    self.queued -= n;
-                    advance(&mut self.queue, n);
+                    self.queue.advance(n);
+                    self.unsent_limit.record_write(n);
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.writable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
@@ -408,15 +426,21 @@ impl io::Write for NoSignal<'_> {
     }
 }
 
-fn advance(queue: &mut VecDeque<Bytes>, mut n: usize) {
-    while let Some(front) = queue.front_mut() {
-        if n < front.len() {
-            front.advance(n);
-            return;
-        }
-        n -= front.len();
-        queue.pop_front();
+/// Points `slices` at the next frames of `queue`, until they hold at least `batch_size`. Returns the
+/// number of slices used. No frame is cut, because nothing could overtake its rest.
+fn fill_slices<'a>(slices: &mut [IoSlice<'a>], queue: &'a WriteQueue, batch_size: usize) -> usize {
+    let mut chunks = queue.chunks();
+    let mut count = 0;
+    let mut bytes = 0;
+    while count < slices.len()
+        && bytes < batch_size
+        && let Some(chunk) = chunks.next()
+    {
+        slices[count] = IoSlice::new(chunk);
+        count += 1;
+        bytes += chunk.len();
     }
+    count
 }
 
 /// Writes to a connection without raising SIGPIPE, which the application may not ignore.

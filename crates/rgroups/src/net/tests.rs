@@ -2,13 +2,17 @@ use super::tcp::ListenPlan;
 use super::udp::UdpPlan;
 use super::*;
 use bytes::Bytes;
-use rgroups_core::node::{Closing, Port};
+use rgroups_core::node::{Closing, Port, TrafficClass};
 use rgroups_core::stack::net::ConnId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: LocalIp = LocalIp { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
 /// The listener of FD_SOCK2, which monitors peers over TCP connections.
 const MONITOR: Listener = Listener::new(100, 3);
+
+fn write(conn: ConnId, bytes: Bytes) -> RawOp {
+    RawOp::Write { conn, bytes, class: TrafficClass::Ordered }
+}
 
 fn udp(group: Option<SocketAddr>) -> Net {
     let plan = UdpPlan {
@@ -199,9 +203,9 @@ fn stream_write_may_exceed_kernel_buffers() {
     a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::Transport, to });
     let big = Bytes::from((0..20_000_000u32).map(|i| i as u8).collect::<Vec<u8>>());
     for chunk in big.chunks(1_000_000) {
-        a.apply(Time::ZERO, RawOp::Write { conn, bytes: big.slice_ref(chunk) });
+        a.apply(Time::ZERO, write(conn, big.slice_ref(chunk)));
     }
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"end") });
+    a.apply(Time::ZERO, write(conn, Bytes::from_static(b"end")));
     let mut got = Vec::new();
     let mut seen = 0;
     let mut written = 0;
@@ -223,13 +227,37 @@ fn stream_write_may_exceed_kernel_buffers() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn urgent_frame_overtakes_what_the_peer_has_no_window_for() {
+    let (mut a, mut b) = (tcp(), tcp());
+    let conn = ConnId(7);
+    a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::Transport, to: b.bound().transport });
+    assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&RawEvent::Connected { conn })));
+    for _ in 0..100 {
+        a.apply(Time::ZERO, write(conn, vec![0; 60_000].into()));
+    }
+    a.flush();
+    a.apply(Time::ZERO, RawOp::Write { conn, bytes: "!".into(), class: TrafficClass::Urgent });
+    let mut position = None;
+    assert!(run(&mut a, &mut b, |_, events_b| {
+        let chunks = events_b.iter().filter_map(|event| match event {
+            RawEvent::Received { bytes, .. } => Some(bytes),
+            _ => None,
+        });
+        position = chunks.flatten().position(|byte| *byte == b'!');
+        position.is_some()
+    }));
+    assert!(position.is_some_and(|at| at % 60_000 == 0 && at < 600_000), "{position:?}");
+}
+
+#[test]
 fn orderly_close_flushes_write_queue() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
     a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::MONITOR, to });
     assert!(run(&mut a, &mut b, |events_a, _| events_a.contains(&RawEvent::Connected { conn })));
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from(vec![1; 3_000_000]) });
+    a.apply(Time::ZERO, write(conn, Bytes::from(vec![1; 3_000_000])));
     a.apply(Time::ZERO, RawOp::Close { conn, how: Closing::Orderly });
     let mut bytes = 0;
     assert!(run(&mut a, &mut b, |_, events_b| {
@@ -248,7 +276,7 @@ fn close_after_peer_waits_for_peer_eof() {
     let conn = ConnId(7);
     let to = b.bound().listeners[0].1;
     a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::MONITOR, to });
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"the end comes") });
+    a.apply(Time::ZERO, write(conn, Bytes::from_static(b"the end comes")));
     let mut accepted = None;
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         accepted = events_b.iter().find_map(|e| match e {
@@ -261,7 +289,7 @@ fn close_after_peer_waits_for_peer_eof() {
         Time::ZERO,
         RawOp::Close { conn: accepted.expect("accepted"), how: Closing::AfterPeer },
     );
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"one more word") });
+    a.apply(Time::ZERO, write(conn, Bytes::from_static(b"one more word")));
     let ended =
         |events_a: &[RawEvent]| events_a.iter().any(|e| matches!(e, RawEvent::Closed { .. }));
     let began = Instant::now();
@@ -306,7 +334,7 @@ fn connection_to_blocked_peer_is_muted_then_reset() {
     a.apply(Time::ZERO, RawOp::Connect { conn, port: Port::Transport, to });
     assert!(run(&mut a, &mut b, |events_a, events_b| !events_a.is_empty() && !events_b.is_empty()));
     a.set_faults(Faults::new([to]));
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: Bytes::from_static(b"lost") });
+    a.apply(Time::ZERO, write(conn, Bytes::from_static(b"lost")));
     assert!(run(&mut a, &mut b, |events_a, events_b| {
         assert!(!events_b.iter().any(|e| matches!(e, RawEvent::Received { .. })));
         events_a.contains(&RawEvent::Closed { conn, reset: true })

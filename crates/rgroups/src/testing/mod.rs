@@ -196,6 +196,7 @@ impl TestNet {
     /// added later. `None` removes the limit, and is the default. See also [`Host::set_link_rate`].
     ///
     /// All hosts are connected to one switch, which queues 256 KiB for each and drops further datagrams.
+    /// A sender drops datagrams while 16 MB wait for its own link.
     /// A multicast crosses its sender's link once over UDP, and once per receiver over TCP. Data that is
     /// already queued keeps its arrival time when a rate changes.
     ///

@@ -297,11 +297,10 @@ impl State {
         if matches!(to, DatagramDest::To(target) if target.ip() == datagram.from.ip()) {
             return self.forward(&datagram);
         }
-        let departure = self.links.departure(datagram.host, datagram.bytes.len(), self.now);
-        if departure <= self.now {
-            self.forward(&datagram);
-        } else {
-            self.schedule(departure, Event::Departure(datagram));
+        match self.links.departure(datagram.host, datagram.bytes.len(), self.now) {
+            Some(at) if at <= self.now => self.forward(&datagram),
+            Some(at) => self.schedule(at, Event::Departure(datagram)),
+            None => {}
         }
     }
 

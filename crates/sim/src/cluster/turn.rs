@@ -196,7 +196,7 @@ impl Cluster {
                 }
                 RawOp::Finished => ending = ending.or(Some(ProcessEnd::Left { confirmed: false })),
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {
-                    if let RawOp::Write { conn, bytes } = &op {
+                    if let RawOp::Write { conn, bytes, .. } = &op {
                         let length = bytes.len().min(LENGTH_PREFIX);
                         self.check_packet(incarnation, Route::Connection(*conn), &bytes[length..]);
                         self.count_packet(&bytes.slice(length..));

@@ -14,7 +14,7 @@ use crate::filter_stream::filter_frames;
 use crate::marks::SimMark;
 use crate::network::{Host, Network};
 use bytes::Bytes;
-use rgroups_core::node::{Port, RawEvent, RawOp};
+use rgroups_core::node::{Port, RawEvent, RawOp, TrafficClass};
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::{Duration, Rng, Time, VecMap, node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,9 @@ pub struct Kernel {
     /// The free bytes that the window needs before it takes a part of a write. With a low value, a
     /// saturated connection degrades to tiny segments (silly window syndrome, RFC 813).
     pub min_partial_write: usize,
+    /// The kernel takes a write only while fewer bytes than this wait for a link
+    /// (`TCP_NOTSENT_LOWAT`). As on Linux, that write may exceed the limit.
+    pub unsent_limit: usize,
     /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
     /// How long unacknowledged data is retransmitted before the connection is aborted.
@@ -61,6 +64,7 @@ impl Default for Kernel {
         Self {
             window: 256 * 1024,
             min_partial_write: 1,
+            unsent_limit: 32 * 1024,
             connect_timeout: Duration::from_secs(2),
             retransmit_timeout: Duration::from_secs(60),
             monitor_timeout: Duration::from_secs(60),
@@ -122,6 +126,13 @@ pub enum ConnectionEvent {
         from: End,
         /// The segment.
         segment: Segment,
+    },
+    /// The unsent bytes have fallen below [`Kernel::unsent_limit`].
+    Writable {
+        /// The connection.
+        stream: u64,
+        /// The sending end.
+        from: End,
     },
     /// Segments that a partition held back are retransmitted.
     Retry {
@@ -266,7 +277,7 @@ impl Streams {
             RawOp::Connect { conn, port, to } => {
                 self.connect((host, incarnation), conn, port, to, cx)
             }
-            RawOp::Write { conn, bytes } => self.write(incarnation, conn, bytes, cx),
+            RawOp::Write { conn, bytes, class } => self.write(incarnation, conn, bytes, class, cx),
             RawOp::Close { conn, how } => {
                 if let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) {
                     let how = match how {
@@ -312,6 +323,7 @@ impl Streams {
         incarnation: Incarnation,
         conn: ConnId,
         bytes: Bytes,
+        class: TrafficClass,
         cx: &mut Context<'_>,
     ) {
         let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) else { return };
@@ -322,7 +334,13 @@ impl Streams {
             }
             _ => bytes,
         };
-        stream.side(end).queued.push_back(bytes);
+        if stream.open_at(end).is_some()
+            && stream.side(end).queued.has_waiting(TrafficClass::Ordered)
+        {
+            SimMark::UrgentFrameOvertakesData.reach_if(class == TrafficClass::Urgent);
+            SimMark::UnicastCompetesWithMulticasts.reach_if(class == TrafficClass::Unicast);
+        }
+        stream.side(end).queued.push(bytes, class);
         stream.flush_queued(id, end, &self.kernel, cx);
     }
 
@@ -374,6 +392,11 @@ impl Streams {
                     cx.out.push(Effect::Schedule(at, step));
                 } else {
                     self.arrive(id, from, segment, cx);
+                }
+            }
+            ConnectionEvent::Writable { stream: id, from } => {
+                if let Some(stream) = self.streams.get_mut(&id) {
+                    stream.flush_queued(id, from, &self.kernel, cx);
                 }
             }
             ConnectionEvent::Retry { stream: id, from } => self.retry(id, from, cx),

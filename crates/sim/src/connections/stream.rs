@@ -8,7 +8,7 @@ use crate::marks::SimMark;
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
-use rgroups_core::node::{Port, RawEvent};
+use rgroups_core::node::{Port, RawEvent, WriteQueue};
 use rgroups_core::stack::net::ConnId;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -77,7 +77,11 @@ pub(super) struct Side {
     host: Option<Host>,
     state: EndState,
     /// Data written by the process but not yet accepted by the kernel.
-    pub(super) queued: VecDeque<Bytes>,
+    pub(super) queued: WriteQueue,
+    /// The segments that may still wait for a link: when each will have crossed it, and its length.
+    unsent: VecDeque<(Time, usize)>,
+    /// The time of the last [`ConnectionEvent::Writable`] that was scheduled.
+    writable_at: Time,
     /// Whether a FIN follows the queued data.
     fin_pending: bool,
     /// Whether a FIN or reset has been sent. No segment follows it.
@@ -99,7 +103,9 @@ impl Side {
         Self {
             host,
             state,
-            queued: VecDeque::new(),
+            queued: WriteQueue::default(),
+            unsent: VecDeque::new(),
+            writable_at: Time::ZERO,
             fin_pending: false,
             ended: false,
             in_window: 0,
@@ -108,6 +114,19 @@ impl Side {
             has_gap: false,
             stalled_since: None,
         }
+    }
+
+    /// Returns when fewer than `limit` bytes will be unsent, or `None` if that is so at `now`.
+    fn unwritable_until(&mut self, limit: usize, now: Time) -> Option<Time> {
+        self.unsent.retain(|(sent, _)| *sent > now);
+        let mut bytes = 0;
+        for (sent, length) in self.unsent.iter().rev() {
+            bytes += length;
+            if bytes >= limit {
+                return Some(*sent);
+            }
+        }
+        None
     }
 
     /// Returns whether this end is still connecting.
@@ -276,7 +295,7 @@ impl Stream {
         side.in_window = side.in_window.saturating_sub(bytes);
     }
 
-    /// Moves queued data into the kernel, as far as the window allows.
+    /// Moves queued data into the kernel, as far as the window and the limit on unsent bytes allow.
     pub(super) fn flush_queued(
         &mut self,
         id: u64,
@@ -288,7 +307,21 @@ impl Stream {
             return;
         }
         let mut moved = 0;
-        while let Some(length) = self.at(from).queued.front().map(Bytes::len) {
+        loop {
+            let side = self.side(from);
+            let Some(mut piece) = side.queued.chunks().next().cloned() else { break };
+            // A driver lifts the limit when it closes the connection.
+            if !side.fin_pending
+                && let Some(at) = side.unwritable_until(kernel.unsent_limit, cx.now)
+            {
+                if side.writable_at != at {
+                    side.writable_at = at;
+                    cx.out
+                        .push(Effect::Schedule(at, ConnectionEvent::Writable { stream: id, from }));
+                }
+                break;
+            }
+            let length = piece.len();
             let capacity = kernel.window.saturating_sub(self.at(from).in_window);
             if capacity == 0 || capacity < length.min(kernel.min_partial_write) {
                 break;
@@ -300,16 +333,11 @@ impl Stream {
                 most
             };
             let side = self.side(from);
-            let Some(front) = side.queued.front_mut() else { break };
-            let piece = front.split_to(take);
-            if front.is_empty() {
-                side.queued.pop_front();
-            }
+            piece.truncate(take);
+            side.queued.advance(take);
             side.in_window += take;
             moved += take;
-            if take > 0 {
-                self.transmit(id, from, Segment::Data(piece), cx);
-            }
+            self.transmit(id, from, Segment::Data(piece), cx);
         }
         if moved > 0
             && let Some((incarnation, conn)) = self.open_at(from)
@@ -329,6 +357,9 @@ impl Stream {
             Segment::Fin | Segment::Reset => 0,
         };
         let sent = cx.net.segment_end(a, b, length, cx.now);
+        if sent > cx.now {
+            self.side(from).unsent.push_back((sent, length));
+        }
         let at = (sent + cx.segment_latency(a, b)).max(self.at(from).last_arrival);
         self.side(from).last_arrival = at;
         cx.out.push(Effect::Schedule(at, ConnectionEvent::Arrive { stream: id, from, segment }));

@@ -72,7 +72,15 @@ impl Pair {
     }
 
     fn write(&mut self, bytes: &'static [u8]) {
-        self.op(A, PROCESS_A, RawOp::Write { conn: CONN, bytes: Bytes::from_static(bytes) });
+        self.op(
+            A,
+            PROCESS_A,
+            RawOp::Write {
+                conn: CONN,
+                bytes: Bytes::from_static(bytes),
+                class: TrafficClass::Ordered,
+            },
+        );
     }
 
     fn run(&mut self, how_long: Duration) {
@@ -241,4 +249,22 @@ fn timeout_at_one_end_leaves_the_other_half_open() {
     t.run(SECOND * 20);
     assert!(t.streams.is_half_open(PROCESS_B, accepted));
     assert!(!t.streams.is_half_open(PROCESS_A, CONN));
+}
+
+#[test]
+fn urgent_frame_waits_only_for_the_unsent_bytes_of_the_kernel() {
+    let mut t = Pair::new();
+    t.streams.kernel.chunking = false;
+    t.net.set_host_rate(A, Some(1_000_000));
+    t.connect();
+    t.run(SECOND);
+    for _ in 0..900 {
+        t.write(&[0; 1024]);
+    }
+    t.op(A, PROCESS_A, RawOp::Write { conn: CONN, bytes: "!".into(), class: TrafficClass::Urgent });
+    t.run(SECOND);
+    let received = t.received();
+    assert_eq!(received.len(), 900 * 1024 + 1, "the link stays busy");
+    let position = received.iter().position(|byte| *byte == b'!');
+    assert_eq!(position, Some(t.streams.kernel.unsent_limit + 1024));
 }

@@ -13,6 +13,10 @@ pub enum SimMark {
     HalfOpenConnectionExpired,
     /// A kernel forgets a connection whose FIN has not arrived.
     ClosedConnectionForgotten,
+    /// An urgent frame overtakes the queued data of an established TCP connection.
+    UrgentFrameOvertakesData,
+    /// A reliable unicast joins the queue of an established TCP connection while multicasts wait.
+    UnicastCompetesWithMulticasts,
     /// Packets are queued on a link when all faults end.
     LinkQueueSurvivesHeal,
     /// A restarted process gets another ephemeral port for FD_SOCK.

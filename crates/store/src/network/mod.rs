@@ -19,7 +19,7 @@ pub use self::fuzzing::fuzz_network;
 pub(crate) use self::peers::{Live, Peers};
 use self::stream::{Receiver, Sender};
 use crate::message::{Frame, Lane, Message, Presence, decode, encode};
-use crate::{Config, Datagram, Time};
+use crate::{Config, Datagram, Priority, Time};
 
 /// The connection to one peer.
 #[derive(Debug, Default)]
@@ -84,11 +84,11 @@ impl Network {
     }
 
     fn transmit_via(&mut self, to: Uuid, via: Option<Uuid>, frame: &Frame) {
-        let is_bulk = frame.is_bulk();
+        let priority = frame.priority();
         self.datagrams.push(match via {
-            None => Datagram { to, payload: frame.encode(), is_bulk },
+            None => Datagram { to, payload: frame.encode(), priority },
             Some(via) => {
-                Datagram { to: via, payload: Frame::Relay(to, frame.encode()).encode(), is_bulk }
+                Datagram { to: via, payload: Frame::Relay(to, frame.encode()).encode(), priority }
             }
         });
     }
@@ -164,9 +164,10 @@ impl Network {
 
     fn relay(&mut self, from: Uuid, to: Uuid, datagram: Bytes, now: Time) {
         if to != self.local && !self.peers.is_silent(to, now) {
-            let is_bulk = Frame::decode(&datagram).is_none_or(|frame| frame.is_bulk());
+            let priority =
+                Frame::decode(&datagram).map_or(Priority::Bulk, |frame| frame.priority());
             let payload = Frame::Relayed(from, datagram).encode();
-            self.datagrams.push(Datagram { to, payload, is_bulk });
+            self.datagrams.push(Datagram { to, payload, priority });
         }
     }
 

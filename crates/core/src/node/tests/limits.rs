@@ -4,16 +4,16 @@
 //! The tests act as the driver: they supply the socket events and inspect the requested operations.
 
 use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
-use crate::node::frames::Packet;
+use crate::node::frames::{Packet, StreamFrame};
 use crate::node::link::{LinkConfig, LinkEvent};
 use crate::node::links::Links;
 use crate::node::mesh::Mesh;
 use crate::node::out::Out;
-use crate::node::{Closing, DatagramDest, Port, RawEvent, RawOp};
+use crate::node::{Closing, DatagramDest, Port, RawEvent, RawOp, TrafficClass};
 use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
 use crate::testing::test_stack::id;
 use crate::wire::{Body, Frame, FrameBody, Message};
-use crate::{Time, Trace};
+use crate::{Priority, Time, Trace};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -59,7 +59,7 @@ fn outgoing_connection_is_counted() {
 #[test]
 fn send_queue_per_peer_is_bounded() {
     let (mut links, mut out, conn) = connected();
-    let frame = |n: usize| Bytes::from(std::vec![0; n]);
+    let frame = |n: usize| StreamFrame::ordered(Bytes::from(std::vec![0; n]));
     links.send(Time::ZERO, at(1), frame(5_000), &mut out);
     links.send(Time::ZERO, at(1), frame(5_000), &mut out);
     assert_eq!(sent(&mut out), 2);
@@ -76,11 +76,44 @@ fn send_queue_per_peer_is_bounded() {
 }
 
 #[test]
+fn data_cannot_fill_the_reserve_of_a_send_queue() {
+    for class in [TrafficClass::Urgent, TrafficClass::Interactive, TrafficClass::Bulk] {
+        let (mut links, mut out, _) = connected();
+        let mut is_taken = |len: usize, class| {
+            let frame = StreamFrame { bytes: std::vec![0; len].into(), class };
+            links.send(Time::ZERO, at(1), frame, &mut out);
+            sent(&mut out) == 1
+        };
+        while is_taken(100, TrafficClass::Unicast) {}
+        assert!(is_taken(LinkConfig::RESERVE, class));
+        assert!(!is_taken(1, class));
+    }
+}
+
+#[test]
+fn urgent_message_leaves_its_bundle_only_behind_a_backlog() {
+    let mut mesh = Mesh::new(at(9), LinkConfig::default());
+    let mut out = Out::default();
+    mesh.links.connect(Time::ZERO, at(1), &mut out);
+    for expected in [&[TrafficClass::Ordered][..], &[TrafficClass::Urgent, TrafficClass::Ordered]] {
+        out.raw.clear();
+        let mut bundle = frame(Route::Peer(at(1)), &[LinkConfig::BACKLOG, 1]);
+        bundle.messages[1].priority = Priority::Urgent;
+        mesh.send_messages(Time::ZERO, &mut bundle, &mut |_| true, &mut out);
+        let classes = out.raw.iter().filter_map(|op| match op {
+            RawOp::Write { class, .. } => Some(*class),
+            _ => None,
+        });
+        assert_eq!(classes.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn peers_are_bounded() {
     let mut out = Out { tracing: true, ..Out::default() };
     let mut links = Links::new(Port::Transport, at(9), config());
     for port in [1, 2, 3] {
-        links.send(Time::ZERO, at(port), Bytes::from_static(b"x"), &mut out);
+        links.send(Time::ZERO, at(port), StreamFrame::ordered(Bytes::from_static(b"x")), &mut out);
     }
     let connects = out.raw.iter().filter(|op| matches!(op, RawOp::Connect { .. })).count();
     assert_eq!(connects, 2);
@@ -207,8 +240,15 @@ fn losing_monitor_connection_is_still_read() {
     links.on_event(Time::ZERO, RawEvent::Received { conn, bytes }, &mut out, &mut sink);
     assert_eq!(events, [LinkEvent::Frame { peer: at(1), bytes: Bytes::from_static(b"?") }]);
     out.raw.clear();
-    links.send(Time::ZERO, at(1), Bytes::from_static(b"!"), &mut out);
-    assert_eq!(out.raw, [RawOp::Write { conn: outgoing, bytes: Bytes::from_static(b"!") }]);
+    links.send(Time::ZERO, at(1), StreamFrame::ordered(Bytes::from_static(b"!")), &mut out);
+    assert_eq!(
+        out.raw,
+        [RawOp::Write {
+            conn: outgoing,
+            bytes: Bytes::from_static(b"!"),
+            class: TrafficClass::Ordered
+        }]
+    );
 }
 
 #[test]
@@ -227,7 +267,7 @@ fn idle_connection_closes_and_reopens_on_demand() {
         }
     };
     run(&mut links, after(8), &mut out);
-    links.send(after(8), at(1), Bytes::from_static(b"1234"), &mut out);
+    links.send(after(8), at(1), StreamFrame::ordered(Bytes::from_static(b"1234")), &mut out);
     run(&mut links, after(17), &mut out);
     assert!(links.is_up(at(1)), "a recent write is still in flight");
     links.on_event(after(17), RawEvent::Written { conn, bytes: 4 }, &mut out, &mut |_| {});
@@ -239,6 +279,6 @@ fn idle_connection_closes_and_reopens_on_demand() {
         out.raw
     );
     assert_eq!(links.deadline(), None);
-    links.send(after(40), at(1), Bytes::from_static(b"1234"), &mut out);
+    links.send(after(40), at(1), StreamFrame::ordered(Bytes::from_static(b"1234")), &mut out);
     assert!(links.is_open_or_pending(at(1)));
 }

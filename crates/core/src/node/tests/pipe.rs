@@ -402,7 +402,7 @@ impl Net {
             RawOp::Connect { conn, port, to } => {
                 self.open(EndOwner::Member(i), conn, to, port);
             }
-            RawOp::Write { conn, bytes } => {
+            RawOp::Write { conn, bytes, .. } => {
                 let Some((s, e)) = self.end(i, conn) else { return };
                 let len = bytes.len();
                 self.schedule_at_end(s, e, |conn| RawEvent::Written { conn, bytes: len });

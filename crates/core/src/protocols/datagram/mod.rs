@@ -46,9 +46,9 @@ pub struct OutgoingDatagram {
     pub to: Uuid,
     /// The payload, which must fit one packet of the transport.
     pub payload: Bytes,
-    /// Whether the datagram queues with other data on a congested path. Otherwise it is sent
-    /// immediately, and should be small.
-    pub is_bulk: bool,
+    /// How the datagram is scheduled on a congested path: [`Priority::Urgent`],
+    /// [`Priority::Interactive`] or [`Priority::Bulk`].
+    pub priority: Priority,
 }
 
 /// The body of a [`Notice`]: datagrams of one sender have arrived.
@@ -71,7 +71,7 @@ pub struct Datagram {
 
 impl Datagram {
     fn send(&mut self, datagram: OutgoingDatagram, cx: &mut Cx<'_>) {
-        let OutgoingDatagram { to, payload, is_bulk } = datagram;
+        let OutgoingDatagram { to, payload, priority } = datagram;
         // The store addresses departed voters indefinitely. The transport would queue those
         // messages, and would keep asking discovery for an address that no process has.
         let is_routable = cx.is_member(to) || cx.address_of(to).is_some();
@@ -81,7 +81,6 @@ impl Datagram {
         }
         let mut message = wire::Message::unicast(to, Body::bytes(payload));
         message.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC;
-        let priority = if is_bulk { Priority::Data } else { Priority::Control };
         cx.send_down(Message { priority, ..message.with_extension(Extension::Datagram).into() });
         self.sent += 1;
     }

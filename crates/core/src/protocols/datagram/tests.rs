@@ -37,8 +37,8 @@ fn member() -> TestStack {
     member
 }
 
-fn send(member: &mut TestStack, to: Uuid, is_bulk: bool) -> Vec<Message> {
-    let datagram = OutgoingDatagram { to, payload: Bytes::from_static(b"x"), is_bulk };
+fn send(member: &mut TestStack, to: Uuid, priority: Priority) -> Vec<Message> {
+    let datagram = OutgoingDatagram { to, payload: Bytes::from_static(b"x"), priority };
     member.stack.submit(member.now, SendDatagrams(vec![datagram]).detached());
     let mut sent = Vec::new();
     while let Some(NetOp::Frame(frame)) = member.stack.poll_net() {
@@ -62,8 +62,8 @@ fn received(member: &mut TestStack) -> Vec<DatagramsReceived> {
 
 #[test]
 fn datagram_is_an_unreliable_unicast_with_the_requested_priority() {
-    for (is_bulk, priority) in [(false, Priority::Control), (true, Priority::Data)] {
-        let [sent] = &send(&mut member(), store_user(2), is_bulk)[..] else {
+    for priority in [Priority::Urgent, Priority::Interactive, Priority::Bulk] {
+        let [sent] = &send(&mut member(), store_user(2), priority)[..] else {
             panic!("one message should be sent");
         };
         assert_eq!(sent.dest, Some(store_user(2).into()));
@@ -76,16 +76,16 @@ fn datagram_is_an_unreliable_unicast_with_the_requested_priority() {
 
 #[test]
 fn nothing_is_sent_to_a_member_without_the_capability() {
-    assert!(send(&mut member(), id(3), false).is_empty());
+    assert!(send(&mut member(), id(3), Priority::Urgent).is_empty());
 }
 
 #[test]
 fn non_member_is_addressed_only_once_its_physical_address_is_known() {
     let (mut member, other) = (member(), store_user(9));
-    assert!(send(&mut member, other, false).is_empty());
+    assert!(send(&mut member, other, Priority::Urgent).is_empty());
     let physical = Some(([192, 0, 2, 9], 7800).into());
     member.stack.inject_change(GroupChange::Learn { member: other, name: None, physical });
-    assert_eq!(send(&mut member, other, false).len(), 1);
+    assert_eq!(send(&mut member, other, Priority::Urgent).len(), 1);
 }
 
 #[test]
@@ -140,4 +140,16 @@ fn layer_goes_below_reliable_unicast_and_leaves_the_signature_unchanged() {
         );
         assert_eq!(replica.signature_difference("A", ("B", &plain)), None);
     }
+}
+
+#[test]
+fn tcp_without_fragmentation_causes_a_warning() {
+    let plan = StackPlan::tcp([core::net::SocketAddr::from(([127, 0, 0, 1], 7800))]);
+    let warns = |plan: StackPlan| {
+        plan.validate().iter().any(|problem| alloc::format!("{problem}").contains("end leases"))
+    };
+    assert!(!warns(plan.clone().without("FRAG2")));
+    let plan = plan.with_datagrams(DatagramConfig::default());
+    assert!(!warns(plan.clone()));
+    assert!(warns(plan.without("FRAG2")));
 }

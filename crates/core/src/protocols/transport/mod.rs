@@ -9,7 +9,7 @@
 //! filled frames are sent at the end of the turn.
 //!
 //! Over UDP, the `paths` module keeps packets within the path MTU and applies congestion control,
-//! which may queue them according to their [priority].
+//! which may queue them according to their [priority]. Over TCP, the queue of each connection does that.
 //!
 //! The transport never retransmits and never blocks. Messages that cannot be sent are dropped and
 //! counted, and the reliable protocols above retransmit them.
@@ -193,6 +193,8 @@ impl Transport {
             // priority bypassed the reliable layers. It is treated as data, so that congestion
             // control applies to it.
             Priority::Control if msg.serial != 0 => msg.priority = Priority::Data,
+            // Congestion control sends both at once, so they can share a packet.
+            Priority::Urgent if self.paths.is_some() => msg.priority = Priority::Control,
             _ => {}
         }
         self.route(msg, cx);

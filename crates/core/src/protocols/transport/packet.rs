@@ -73,7 +73,13 @@ impl Packet {
         self,
         cx: &Cx<'_>,
     ) -> impl Iterator<Item = (Priority, Packet)> + use<> {
-        const ALL: [Priority; 3] = [Priority::Control, Priority::Retransmission, Priority::Data];
+        const ALL: [Priority; 5] = [
+            Priority::Control,
+            Priority::Retransmission,
+            Priority::Data,
+            Priority::Interactive,
+            Priority::Bulk,
+        ];
         if let Some(only) = ALL.into_iter().find(|p| self.frame.content.only_has(*p)) {
             return Some((only, self)).into_iter().chain(Vec::new());
         }

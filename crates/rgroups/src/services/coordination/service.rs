@@ -267,8 +267,14 @@ impl store::Host for StoreHost {
     }
 
     fn send(&self, datagrams: Vec<store::Datagram>) {
-        let outgoing =
-            |store::Datagram { to, payload, is_bulk }| OutgoingDatagram { to, payload, is_bulk };
+        let outgoing = |store::Datagram { to, payload, priority }| {
+            let priority = match priority {
+                store::Priority::Urgent => rgroups_core::Priority::Urgent,
+                store::Priority::Interactive => rgroups_core::Priority::Interactive,
+                store::Priority::Bulk => rgroups_core::Priority::Bulk,
+            };
+            OutgoingDatagram { to, payload, priority }
+        };
         let command = SendDatagrams(datagrams.into_iter().map(outgoing).collect()).detached();
         self.shared.commands.push_as(Request::Command(command), Caller::MayRunTurn);
     }

@@ -229,15 +229,15 @@ impl FdAll3 {
 
     fn send_heartbeats(&mut self, cx: &mut Cx<'_>) {
         self.heartbeats_sent += 1;
-        let Some(monitors) = &self.monitors else { return cx.send_down(self.heartbeat(None)) };
+        let Some(monitors) = &self.monitors else { return cx.send_urgent(self.heartbeat(None)) };
         for monitor in monitors {
-            cx.send_down(self.heartbeat(Some(*monitor)));
+            cx.send_urgent(self.heartbeat(Some(*monitor)));
         }
         // MERGE3 notices the end of a partition by the multicasts of the other side.
         if cx.group().is_coordinator()
             && cx.ask_below(|reply| Query::HasMulticast(reply)) == Some(true)
         {
-            cx.send_down(self.heartbeat(None));
+            cx.send_urgent(self.heartbeat(None));
         }
     }
 

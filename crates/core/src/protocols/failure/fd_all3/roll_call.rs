@@ -92,7 +92,7 @@ impl FdAll3 {
                 for delegate in &delegates {
                     let all = overdue.iter().copied().chain(self.overdue(since));
                     let request = Extension::RollCall(all.take(MAX_LISTED).collect());
-                    cx.send_down(Message::of_extension(*delegate, request));
+                    cx.send_urgent(Message::of_extension(*delegate, request));
                 }
                 self.roll_call = RollCall::Scheduled { overdue, delegates, since };
                 cx.arm(START_ROLL_CALL, cx.now + delay);
@@ -151,7 +151,7 @@ impl FdAll3 {
         let since = earlier(cx.running_time(), self.config.interval);
         for (member, peer) in self.peers.iter_mut().filter(|(m, _)| probes_indirectly(**m)) {
             peer.watch.get_or_insert(Watch { reason: Reason::RollCall, since });
-            cx.send_down(Message::of_extension(*member, Extension::RollCall(overdue.to_vec())));
+            cx.send_urgent(Message::of_extension(*member, Extension::RollCall(overdue.to_vec())));
         }
     }
 
@@ -159,7 +159,7 @@ impl FdAll3 {
         if !self.peers.contains_key(&caller) {
             return cx.drop_from_peer(DropReason::NotAMember, Some(caller));
         }
-        cx.send_down(self.heartbeat(Some(caller)));
+        cx.send_urgent(self.heartbeat(Some(caller)));
         if self.monitors.is_none() {
             return;
         }

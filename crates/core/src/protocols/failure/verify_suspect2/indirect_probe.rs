@@ -47,7 +47,7 @@ impl VerifySuspect2 {
         let helpers: Vec<Uuid> =
             candidates.filter(|m| self.can_help(*m, cx)).take(HELPERS).collect();
         for helper in &helpers {
-            cx.send_down(Message::of_extension(*helper, Extension::ProbeSuspect(suspect)));
+            cx.send_urgent(Message::of_extension(*helper, Extension::ProbeSuspect(suspect)));
         }
         helpers
     }
@@ -55,7 +55,7 @@ impl VerifySuspect2 {
     pub(super) fn receive_extension(&mut self, src: Uuid, extension: &Extension, cx: &mut Cx<'_>) {
         // A member that was excluded must not take that for a failed link.
         if *extension == Extension::PaddedProbe {
-            return cx.send_down(Message::of_extension(src, Extension::PaddedProbeAck));
+            return cx.send_urgent(Message::of_extension(src, Extension::PaddedProbeAck));
         }
         if *extension == Extension::PaddedProbeAck {
             return self.on_padded_probe_acknowledged(src);
@@ -86,7 +86,7 @@ impl VerifySuspect2 {
         let Some(requesters) = self.helper.requesters_by_suspect.remove(&suspect) else { return };
         for (requester, since) in requesters {
             if cx.now.since(since) <= self.config.timeout {
-                cx.send_down(Message::of_extension(requester, Extension::SuspectAlive(suspect)));
+                cx.send_urgent(Message::of_extension(requester, Extension::SuspectAlive(suspect)));
             }
         }
     }

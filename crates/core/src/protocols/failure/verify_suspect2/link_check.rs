@@ -82,7 +82,7 @@ fn remover_of(member: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
 pub(super) fn send_padded_probe(to: Uuid, cx: &mut Cx<'_>) {
     let mut probe = Message::of_extension(to, Extension::PaddedProbe);
     probe.body = Body::bytes(&PADDING[..]);
-    cx.send_down(probe);
+    cx.send_urgent(probe);
 }
 
 fn last_seqno(cx: &Cx<'_>) -> Option<i64> {

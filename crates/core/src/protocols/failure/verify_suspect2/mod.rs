@@ -333,7 +333,7 @@ impl VerifySuspect2 {
             VerifyKind::AreYouDead => {
                 let me = Some(cx.local().into());
                 let header = VerifyHeader { kind: VerifyKind::IAmNotDead, from: me };
-                cx.send_down(
+                cx.send_urgent(
                     WireMessage::unicast(from, Body::Empty)
                         .with_header(self.config.id, Header::Verify(header)),
                 );
@@ -357,7 +357,7 @@ impl VerifySuspect2 {
 
 fn probe(id: ProtId, m: Uuid, cx: &mut Cx<'_>) {
     let header = VerifyHeader { kind: VerifyKind::AreYouDead, from: Some(cx.local().into()) };
-    cx.send_down(WireMessage::unicast(m, Body::Empty).with_header(id, Header::Verify(header)));
+    cx.send_urgent(WireMessage::unicast(m, Body::Empty).with_header(id, Header::Verify(header)));
 }
 
 impl Protocol for VerifySuspect2 {

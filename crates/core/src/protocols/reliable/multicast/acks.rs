@@ -253,7 +253,7 @@ impl ReliableMulticast {
         acks.sent += 1;
         let header = Header::NakAck(NakAckHeader::Ack(upto));
         let ack = wire::Message::unicast(to, Body::Empty).with_flags(Flags::OOB);
-        cx.send_down(ack.with_header(self.settings.id, header));
+        cx.send_urgent(ack.with_header(self.settings.id, header));
     }
 
     /// Sends all pending acknowledgements. Called once per round (`xmit_interval`).

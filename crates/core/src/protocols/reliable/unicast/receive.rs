@@ -329,7 +329,7 @@ impl ReliableUnicast {
     fn request_first(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         let ask = UnicastHeader::SendFirstSeqno { timestamp: self.next_timestamp() };
         self.counters.first_seqno_requests += 1;
-        cx.send_down(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
+        cx.send_urgent(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
     }
 
     /// Handles a probe from `peer`, which is waiting for an acknowledgement.
@@ -439,7 +439,7 @@ impl ReliableUnicast {
         let conn_id = conn.conn_id;
         self.counters.acks_sent += 1;
         let ack = UnicastHeader::Ack { seqno, conn_id, timestamp };
-        cx.send_down(self.control(peer, Flags::NO_FC, ack));
+        cx.send_urgent(self.control(peer, Flags::NO_FC, ack));
     }
 
     /// Sends all pending acknowledgements.

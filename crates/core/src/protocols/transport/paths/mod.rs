@@ -7,7 +7,8 @@
 //! multicast congestion control in the Internet", 1999).
 //!
 //! Packets wait in one queue for the group and one per member. Retransmissions go first, but are
-//! charged to the same window. Control traffic never waits.
+//! charged to the same window. Interactive and bulk packets take turns with that data. Control
+//! traffic never waits.
 //!
 //! A packet that is too large for the path to its receiver is split into segments.
 

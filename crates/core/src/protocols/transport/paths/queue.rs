@@ -8,12 +8,15 @@ use crate::protocols::reliable::id_of;
 use crate::protocols::transport::bundler::Content;
 use crate::protocols::transport::packet::Packet;
 use crate::stack::query::MessageId;
+use crate::types::fair_share::FairShare;
 use crate::{Priority, Time};
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
 /// The capacity of a queue in bytes. Flow control normally keeps a queue far below it.
 const CAPACITY: usize = 32_000_000;
+/// The further bytes that only interactive and bulk packets may use.
+const RESERVE: usize = 4_000_000;
 /// How far the pacer may run ahead of its schedule. It covers the resolution of OS timers.
 const PACING_BURST: Duration = Duration::from_millis(2);
 
@@ -53,6 +56,10 @@ pub(super) struct SendQueue {
     /// The messages in `retransmissions`.
     retransmitting: BTreeSet<MessageId>,
     data: VecDeque<Packet>,
+    interactive: VecDeque<Packet>,
+    bulk: VecDeque<Packet>,
+    /// The shares of `interactive`, of `bulk`, and of `data` with its `retransmissions`.
+    shares: FairShare<3>,
     queued_bytes: usize,
     pub(super) sent: Totals,
     pub(super) last_probe: Checkpoint,
@@ -74,28 +81,42 @@ impl SendQueue {
     /// Appends a packet whose messages all have this priority. Returns `false` if the queue is
     /// full.
     pub(super) fn push(&mut self, packet: Packet, priority: Priority) -> bool {
-        if self.queued_bytes + packet.frame.size > CAPACITY {
+        let (queue, capacity) = match priority {
+            Priority::Interactive => (&mut self.interactive, CAPACITY + RESERVE),
+            Priority::Bulk => (&mut self.bulk, CAPACITY + RESERVE),
+            Priority::Retransmission => (&mut self.retransmissions, CAPACITY),
+            Priority::Data | Priority::AfterMulticasts | Priority::Control | Priority::Urgent => {
+                (&mut self.data, CAPACITY)
+            }
+        };
+        if self.queued_bytes + packet.frame.size > capacity {
             return false;
         }
         self.queued_bytes += packet.frame.size;
         if priority == Priority::Retransmission {
             self.retransmitting.extend(packet.frame.content.individual().iter().filter_map(id_of));
-            self.retransmissions.push_back(packet);
-        } else {
-            self.data.push_back(packet);
         }
+        queue.push_back(packet);
         true
     }
 
-    /// Removes the next packet. Retransmissions go first.
+    /// Removes the next packet. Retransmissions precede other data.
     pub(super) fn pop(&mut self) -> Option<Packet> {
-        let retransmission = self.retransmissions.pop_front().inspect(|packet| {
+        let has_retransmissions = !self.retransmissions.is_empty();
+        let data = if has_retransmissions { &mut self.retransmissions } else { &mut self.data };
+        let (index, queue) = [&mut self.interactive, &mut self.bulk, data]
+            .into_iter()
+            .enumerate()
+            .filter(|(_, queue)| !queue.is_empty())
+            .min_by_key(|(index, _)| self.shares.start(*index))?;
+        let packet = queue.pop_front()?;
+        self.shares.charge(index, packet.frame.size);
+        self.queued_bytes -= packet.frame.size;
+        if has_retransmissions {
             for id in packet.frame.content.individual().iter().filter_map(id_of) {
                 self.retransmitting.remove(&id);
             }
-        });
-        let packet = retransmission.or_else(|| self.data.pop_front())?;
-        self.queued_bytes -= packet.frame.size;
+        }
         Some(packet)
     }
 
@@ -141,7 +162,9 @@ impl SendQueue {
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        let packets = self.retransmissions.iter().chain(&self.data);
+        let packets = [&self.retransmissions, &self.data, &self.interactive, &self.bulk]
+            .into_iter()
+            .flatten();
         check.total(
             self.queued_bytes,
             packets.map(|packet| packet.frame.size).sum(),

@@ -1,0 +1,119 @@
+//! The store and other control traffic on links that the application fills.
+
+use super::{Load, Node, write};
+use crate::simulated::{has_voters, is_leader, join, ms, until};
+use bytes::Bytes;
+use rgroups::Config;
+use rgroups::rpc::Method;
+use rgroups::testing::TestNet;
+use tokio::time::{Instant, sleep, timeout};
+
+const FETCH: Method<(), Bytes> = Method::new("fetch");
+
+async fn start(net: &TestNet, name: &str, config: &Config) -> Node {
+    let host = net.host(name);
+    let builder = host.builder_with(config.clone()).voters(3);
+    let builder = builder.serve(FETCH, |_, ()| async { Ok(vec![0; 1_000_000].into()) });
+    Node { channel: join(builder).await, host }
+}
+
+/// Starts three voters on links of this rate. Returns the leader first.
+async fn voters(net: &TestNet, config: &Config, megabits: u64) -> [Node; 3] {
+    net.set_mtu(1_500);
+    net.set_link_rate(Some(megabits * 1_000_000));
+    let mut nodes = [
+        start(net, "A", config).await,
+        start(net, "B", config).await,
+        start(net, "C", config).await,
+    ];
+    until(|| nodes.iter().all(|node| has_voters(node, 3))).await;
+    nodes.sort_by_key(|node| !is_leader(node));
+    nodes
+}
+
+/// Publishes as fast as flow control allows.
+fn flood(node: &Node) {
+    let topic = node.topic::<Bytes>("flood");
+    let payload = Bytes::from(vec![0; 10_000]);
+    tokio::spawn(async move { while topic.publish(&payload).await.is_ok() {} });
+}
+
+/// Makes `server` queue replies for `caller`.
+fn request_replies(caller: &Node, server: &Node, megabytes: usize) {
+    for _ in 0..megabytes {
+        let caller = caller.channel.clone();
+        let server = server.address();
+        tokio::spawn(async move { caller.call(server, FETCH, &()).await.is_ok() });
+    }
+}
+
+#[test]
+fn writes_overtake_a_flood_of_the_leader() {
+    for config in [Config::tcp([]), Config::udp()] {
+        TestNet::run(1, async |net| {
+            let [leader, follower, _other] = voters(&net, &config, 100).await;
+            flood(&leader);
+            let load = Load::start(&follower);
+            sleep(ms(1_000)).await;
+            let slowest = load.finish().await;
+            assert!(slowest < ms(100), "{slowest:?}");
+        });
+    }
+}
+
+#[test]
+fn lock_survives_replies_that_overflow_the_send_queue() {
+    for config in [Config::tcp([]), Config::udp()] {
+        TestNet::run(1, async |net| {
+            let [leader, holder, other] = voters(&net, &config, 10).await;
+            let guard = holder.lock("l").lock().await.unwrap();
+            request_replies(&leader, &holder, 40);
+            request_replies(&other, &holder, 10);
+            let load = Load::start(&holder);
+            assert!(timeout(ms(7_000), guard.lost()).await.is_err(), "the lock was lost");
+            let slowest = load.finish().await;
+            assert!(slowest < ms(500), "{slowest:?}");
+        });
+    }
+}
+
+#[test]
+fn bulk_transfer_gets_its_share_beside_replies_and_delays_no_write() {
+    for config in [Config::tcp([]), Config::udp()] {
+        TestNet::run(1, async |net| {
+            let [leader, follower, _other] = voters(&net, &config, 20).await;
+            let map = leader.map::<u32, Bytes>("large");
+            let revision = map.list().await.unwrap().revision;
+            for key in 0..20 {
+                map.put(key, Bytes::from(vec![1; 100_000])).await.unwrap();
+            }
+            write(&follower, 0, 0).await;
+            request_replies(&follower, &leader, 10);
+            let load = Load::start(&follower);
+            let began = Instant::now();
+            let mut changes = follower.map::<u32, Bytes>("large").changes_after(revision).unwrap();
+            for _ in 0..20 {
+                assert!(changes.next().await.is_some());
+            }
+            // Half of the link carries 2 MB in 1.6 s.
+            assert!((ms(1_500)..ms(3_000)).contains(&began.elapsed()), "{:?}", began.elapsed());
+            let slowest = load.finish().await;
+            // Behind the window of the transfer, a write would take 370 ms per hop.
+            assert!(slowest < ms(300), "{slowest:?}");
+        });
+    }
+}
+
+#[test]
+fn acknowledgement_overtakes_the_multicasts_of_its_sender_on_tcp() {
+    TestNet::run(1, async |net| {
+        let [a, b, _c] = voters(&net, &Config::tcp([]), 100).await;
+        flood(&a);
+        for number in 0..10u32 {
+            sleep(ms(100)).await;
+            let began = Instant::now();
+            assert!(b.topic("small").publish_and_wait(&number).await.unwrap().is_success());
+            assert!(began.elapsed() < ms(100), "{:?}", began.elapsed());
+        }
+    });
+}
