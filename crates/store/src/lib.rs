@@ -43,8 +43,8 @@ pub use self::api::{
 pub use self::backup::Backup;
 pub use self::config::{Config, Founders, MAX_VOTERS, Medium, ReplicaConfig};
 pub use self::handle::Store;
-pub use self::listing::{Object, ObjectKind, Page, PageRequest};
 pub use self::host::{CheckScope, Datagram, Host, Notice, Priority, ViewMember};
+pub use self::listing::{Object, ObjectKind, Page, PageRequest};
 pub use self::message::fuzz;
 pub use self::network::fuzz_network;
 pub use self::status::{Availability, Metrics, Role, Status, StoreId, Voter};

@@ -1,7 +1,7 @@
 //! The store: founding, the management of voters, faults, recovery, data directories and maps.
 
-mod corruption;
 mod congestion;
+mod corruption;
 mod directories;
 mod faults;
 mod founding;

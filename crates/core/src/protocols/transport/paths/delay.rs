@@ -7,6 +7,9 @@
 //! If the delay stays high even at the smallest window, other flows are filling the queue. The
 //! target is then raised above their delay, so that this flow competes by loss. Copa (Arun and
 //! Balakrishnan, 2018) switches modes for the same reason.
+//!
+//! The other flows may follow the same rule, as the paths of one sender do. They would outbid each
+//! other until the queue delays control traffic by seconds, so the target has a ceiling.
 
 use super::cubic::MIN_WINDOW;
 use super::feedback::Acked;
@@ -23,6 +26,16 @@ const COMPETITION_AFTER: Duration = Duration::from_millis(100);
 const STARVED_WITHIN: Duration = Duration::from_secs(1);
 /// How long a raised target applies. The competing flows may have ended by then.
 const RAISED_FOR: Duration = Duration::from_secs(20);
+/// The ceiling of a raised target. Flows that observe it keep letting the delay fall below it.
+const CEILING: Duration = Duration::from_millis(25);
+/// How long the delay must stay above [`CEILING`] at the smallest window to prove that a competing
+/// flow ignores it.
+const FOREIGN_COMPETITION_AFTER: Duration = Duration::from_secs(1);
+/// The ceiling beside such a flow.
+const FOREIGN_CEILING: Duration = Duration::from_millis(200);
+/// The limit with which a flow starts to compete, in smallest windows. The loss-based window may be
+/// far too large, because a long queue drops nothing.
+const COMPETING_WINDOWS: u64 = 16;
 
 /// The delay-based limit of one peer's window.
 #[derive(Debug, Default)]
@@ -62,8 +75,8 @@ impl DelayLimit {
     /// most of the link.
     fn on_minimum_reached(&mut self, target: Duration, now: Time) {
         let previous = self.reached_minimum.replace(now);
-        if previous.is_some_and(|at| now.since(at) < STARVED_WITHIN) {
-            self.raised = Some((target * 21 / 20, now + RAISED_FOR));
+        if target <= CEILING && previous.is_some_and(|at| now.since(at) < STARVED_WITHIN) {
+            self.raised = Some(((target * 21 / 20).min(CEILING), now + RAISED_FOR));
         }
     }
 
@@ -105,14 +118,20 @@ impl DelayLimit {
                 State::AboveTarget { reduce_from: now }
             }
             State::AboveTarget { .. } => State::AtMinimum { since: now, lowest: delay },
-            State::AtMinimum { since, lowest } if now.since(since) < COMPETITION_AFTER => {
-                self.limit = minimum;
-                State::AtMinimum { since, lowest: lowest.min(delay) }
-            }
-            State::AtMinimum { lowest, .. } => {
-                self.raised = Some((lowest * 13 / 10, now + RAISED_FOR));
-                self.limit = u64::MAX;
-                State::BelowTarget
+            State::AtMinimum { since, lowest } => {
+                let (patience, ceiling) = if target < CEILING {
+                    (COMPETITION_AFTER, CEILING)
+                } else {
+                    (FOREIGN_COMPETITION_AFTER, FOREIGN_CEILING)
+                };
+                if now.since(since) < patience || target >= ceiling {
+                    self.limit = minimum;
+                    State::AtMinimum { since, lowest: lowest.min(delay) }
+                } else {
+                    self.raised = Some(((lowest * 13 / 10).min(ceiling), now + RAISED_FOR));
+                    self.limit = COMPETING_WINDOWS * minimum;
+                    State::BelowTarget
+                }
             }
         };
     }
@@ -123,18 +142,47 @@ mod tests {
     use super::*;
 
     /// Runs 500 round trips through a 100 Mbit/s port at which other flows queue `others` bytes.
-    /// Returns the window in use at the end, given a loss-based window of 200 kB.
+    /// Returns the average window in use, given a loss-based window of 200 kB.
     fn window_beside(others: u64) -> u64 {
         let (mut limit, mut now) = (DelayLimit::new(1_472), Time::ZERO);
+        let mut total = 0;
         for _ in 0..500 {
             let (bytes, sent_after) = (limit.limit().min(200_000), now);
             let rtt = Duration::from_nanos((bytes + others) * 80);
+            total += bytes;
             now += rtt;
             let acked =
                 Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
             limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
         }
-        limit.limit().min(200_000)
+        total / 500
+    }
+
+    #[test]
+    fn flows_on_one_link_do_not_outbid_each_other() {
+        let mut limits =
+            [20_000, 50_000, 100_000].map(|limit| DelayLimit { limit, ..DelayLimit::new(1_472) });
+        let window = |limit: &DelayLimit| limit.limit().min(2_500_000);
+        let mut now = Time::ZERO;
+        let mut longest = Duration::ZERO;
+        while now.since(Time::ZERO) < Duration::from_secs(120) {
+            let sent_after = now;
+            let rtt = Duration::from_nanos(limits.iter().map(window).sum::<u64>() * 80);
+            now += rtt;
+            longest = longest.max(rtt);
+            for limit in &mut limits {
+                let bytes = window(limit);
+                let acked =
+                    Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
+                limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
+            }
+        }
+        assert!(longest < Duration::from_millis(60), "{longest:?}");
+    }
+
+    #[test]
+    fn flow_competes_in_a_long_queue_of_other_traffic() {
+        assert!(window_beside(1_000_000) > 50_000, "{}", window_beside(1_000_000));
     }
 
     #[test]
