@@ -83,6 +83,9 @@ spec:
             - name: RGROUPS_HOST_ID
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: RGROUPS_DISCOVERY, value: "dns://rgroups.$(POD_NAMESPACE).svc.cluster.local"}
+            # After the first start, pin the id that `rgroups store status` shows. Pods that start
+            # without their volumes then cannot found an empty store.
+            # - {name: RGROUPS_STORE_ID, value: 6640f1c2a9b3e-5f0c21d7}
             - {name: RGROUPS_KEY_FILE, value: /run/secrets/rgroups/cluster.key}
             - {name: RGROUPS_HTTP_MONITOR, value: "0.0.0.0:7880"}
             # The cluster page is on loopback, for `kubectl port-forward`.

@@ -30,6 +30,24 @@ groups:
           summary: Locks, counters, elections and maps of cluster {{ $labels.group }} are unavailable at {{ $labels.instance }}
           description: Reconnect or start the voters that `rgroups store status` reports as missing. Do not restart running voters that have no data directory.
 
+      - alert: RgroupsStoreConflict
+        expr: rgroups_store_conflict == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows of several stores in cluster {{ $labels.group }}"
+          description: Each store has its own data and lock holders. Compare them with `rgroups store status`, and choose one with `rgroups store resolve`.
+
+      # Unlike `increase`, this also covers a loss before the first scrape of a member.
+      - alert: RgroupsStateLost
+        expr: rgroups_state_losses_total > 0 unless rgroups_state_losses_total == rgroups_state_losses_total offset 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has moved to another store of cluster {{ $labels.group }} within the last hour"
+          description: Acknowledged updates may be missing. RG0928 in the replicas' logs gives the reason. Check the maps, and set the counters.
+
       - alert: RgroupsVotersMissing
         expr: rgroups_store_reachable_voters < rgroups_store_target_voters and rgroups_store_is_leader == 1
         for: 5m

@@ -54,14 +54,16 @@ pub(crate) async fn run(
 #[cfg(feature = "store")]
 pub(crate) async fn join(a: &HostClusterArgs) -> Result<Channel, Failure> {
     let builder = a.lease.apply(join::builder(&a.join)?.administrative().store_client());
-    join::within_timeout(&a.cluster, &a.join, builder.join(&a.cluster)).await
+    join::within_timeout(&a.cluster, &a.join, a.pin.apply(builder).join(&a.cluster)).await
 }
 
-/// Waits for `--members` members, and fails if no replica is in reach.
+/// Waits for `--members` members, and fails if no replica is in reach or a conflict prevents
+/// operations.
 #[cfg(feature = "store")]
 pub(crate) async fn ready(a: &HostClusterArgs, ch: &Channel) -> Result<(), Failure> {
     members::wait_for(a.members, a.join.join_timeout, ch).await?;
-    store::require_replica(ch).await
+    store::require_replica(ch).await?;
+    store::conflict::require_choice(ch).await
 }
 
 /// Waits for `--members` members of a `--jgroups` group, and tells the user if no other member

@@ -43,7 +43,7 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
 
 /// Applies the options of the store.
 fn replica(a: &NodeArgs, builder: ChannelBuilder) -> ChannelBuilder {
-    let mut builder = a.lease.apply(builder).voters(a.voters);
+    let mut builder = a.pin.apply(a.lease.apply(builder)).voters(a.voters);
     if let Some(dir) = &a.data_dir {
         builder = builder.data_dir(dir);
     }

@@ -25,6 +25,7 @@ pub(crate) fn availability(availability: Availability) -> &'static str {
         Availability::Available => "available",
         Availability::NoQuorum => "no quorum",
         Availability::Founding => "founding",
+        Availability::Conflict => "conflict",
         Availability::Synchronizing => "synchronizing",
     }
 }

@@ -119,11 +119,11 @@ pub use rgroups_core::Endpoint;
 pub use rgroups_core::types::metadata::MetadataError;
 #[cfg(feature = "store")]
 pub use services::coordination::{
-    Campaign, CoordinationError, CoordinationErrorKind, Counter, Election, JobFailure, Leader,
-    Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map, MapChanges, MapEvent,
-    MapReplica, Page, PageCursor, Semaphore, StoreBackup, StoreCopy, StoreId, StoreObject,
-    StoreObjectKind, StoreObjectState, StoreObjects, StoreRole, StoreStatus, StoreStatuses,
-    Transaction, TransactionOutcome, Versioned, Voter,
+    Campaign, ConflictingStore, CoordinationError, CoordinationErrorKind, Counter, Election,
+    JobFailure, Leader, Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map,
+    MapChanges, MapEvent, MapReplica, Page, PageCursor, ParseStoreIdError, Semaphore, StoreBackup,
+    StoreCopy, StoreId, StoreObject, StoreObjectKind, StoreObjectState, StoreObjects, StoreRole,
+    StoreStatus, StoreStatuses, Transaction, TransactionOutcome, Versioned, Voter,
 };
 #[cfg(feature = "jgroups-objects")]
 pub use services::jgroups;

@@ -1,4 +1,4 @@
-//! The operator's commands: backup, restore and recovery.
+//! The operator's commands: backup, restore, recovery and the resolution of a conflict.
 
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rgroups_wire::Uuid;
 
-use crate::message::{Lane, Request, Response};
+use crate::message::{Identity, Lane, Request, Response};
 use crate::{Store, StoreId};
 
 /// The timeout of one step. The last one of a restore or a recovery writes the whole state.
@@ -31,7 +31,7 @@ pub enum AdminError {
     NoReplica,
     /// There is nothing to recover, because a majority of the voters is reachable.
     HasMajority,
-    /// A restore would replace this store, which has data.
+    /// A restore would replace this store, which has been written.
     NotEmpty(StoreId),
     /// No copy of this store is reachable, and the command would discard its data.
     NoCopy(StoreId),
@@ -39,6 +39,8 @@ pub enum AdminError {
     Replica(Uuid, String),
     /// The backup could not be written or read.
     Io(io::Error),
+    /// The store to keep has no reachable copy, or has been replaced.
+    NothingToKeep(StoreId),
 }
 
 impl Store {
@@ -59,9 +61,14 @@ impl Store {
             return Ok(copy.member);
         }
         let network = self.cx.network();
+        let store = network.peers.store_id();
+        if store.is_none() && !network.peers.stores(self.cx.now()).is_empty() {
+            return Err(AdminError::NoReplica);
+        }
         let usable = network
             .peers
             .replicas(self.cx.now())
+            .filter(|replica| replica.info.known_store().is_none_or(|s| Some(s.id) == store))
             .filter(|replica| !replica.is_leaving && !replica.info.has_failed());
         let best = usable.max_by_key(|replica| replica.info.node.is_durable);
         best.map(|replica| replica.member).ok_or(AdminError::NoReplica)
@@ -108,11 +115,9 @@ impl Store {
         let store = self.cx.network().peers.store.as_ref().map(|identity| identity.id);
         if !may_replace_data && let Some(store) = store {
             self.best_copy().ok_or(AdminError::NoCopy(store))?;
-            // The announced size may be outdated.
-            let probe = Request::Download { index: u64::MAX, is_retired: false };
-            let copy = report(member, self.step(member, probe).await?)?;
-            if copy.bytes > 0 {
-                return Err(AdminError::NotEmpty(copy.store));
+            // This only saves the upload. The leader decides when it has the backup.
+            if self.cx.network().peers.copies(self.cx.now()).any(|(_, copy)| copy.is_written) {
+                return Err(AdminError::NotEmpty(store));
             }
         }
         for index in 0.. {
@@ -124,7 +129,25 @@ impl Store {
             let request = Request::Upload { index, chunk: Bytes::from(chunk), is_backup: true };
             self.step(member, request).await?;
         }
-        report(member, self.step(member, Request::Restore).await?)
+        let request = Request::Restore { store, replace: may_replace_data };
+        report(member, self.step(member, request).await?)
+    }
+
+    /// Makes the store `keep` the successor of `retire`, which need not be reachable.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn resolve(&self, keep: StoreId, retire: StoreId) -> Result<CopyReport, AdminError> {
+        let (member, retire) = {
+            let network = self.cx.network();
+            let stores = network.peers.stores(self.cx.now());
+            let find = |id| stores.iter().find(|store| store.identity.id == id);
+            let copy = find(keep).and_then(|store| store.best_copy());
+            let (replica, _) = copy.ok_or(AdminError::NothingToKeep(keep))?;
+            let known = find(retire).map(|store| store.identity.clone());
+            (replica.member, known.unwrap_or_else(|| Identity::new(retire, &[])))
+        };
+        report(member, self.step(member, Request::Resolve { keep, retire }).await?)
     }
 
     /// Continues a store that has no majority from its most complete reachable copy. If there is

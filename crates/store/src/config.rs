@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::StoreId;
+
 /// The largest number of voters.
 pub const MAX_VOTERS: u32 = 15;
 
@@ -24,6 +26,8 @@ pub struct Config {
     pub election_timeout: Duration,
     /// `None` for a member that is only a client.
     pub replica: Option<ReplicaConfig>,
+    /// The only store that this member uses, apart from its successors.
+    pub pin: Option<StoreId>,
 }
 
 /// The settings of a replica.
@@ -76,6 +80,7 @@ impl Default for Config {
             lease: Duration::from_secs(5),
             election_timeout: Duration::from_millis(500),
             replica: None,
+            pin: None,
         }
     }
 }

@@ -139,6 +139,7 @@ impl Engine {
             Input::Notify(notice) => self.cx.host.notify(notice),
             Input::View(view) => {
                 let mut network = self.cx.network();
+                network.note_newcomers(&view);
                 network.peers.view = view;
                 network.peers.has_changed = true;
             }
@@ -218,20 +219,24 @@ impl Engine {
     /// Follows the leader, and reports the status.
     fn review(&mut self, now: Time) {
         let mut network = self.cx.network();
-        network.peers.choose_store(now);
+        network.peers.choose_store(&self.cx.config, now);
         if std::mem::take(&mut network.peers.has_changed) {
             self.tell_replica(ReplicaInput::Review);
         }
-        let leader = network.peers.leader(now);
+        let leader = network.peers.leader(now).filter(|(_, copy, _)| copy.suspended_by.is_none());
         let leader =
             leader.map(|(member, copy, leading)| (member, copy.identity.id, leading.epoch));
-        let holds_copy = network.peers.holds_copy();
+        let is_searching =
+            network.peers.holds_copy() || leader.is_none() || network.peers.has_rivals;
         if !matches!(self.phase, Phase::Stopping(_)) {
-            network.ping(holds_copy || leader.is_none(), now);
+            network.ping(is_searching, now);
         }
-        let store = network.peers.store.as_ref().map(|identity| identity.id);
+        // The pinned store may have been replaced long before this member started.
+        let is_only_pinned =
+            network.peers.store_id() == self.cx.config.pin && network.peers.latest().is_none();
+        let store = if is_only_pinned { None } else { network.peers.store.clone() };
         drop(network);
-        self.client.follow(store, leader, now);
+        self.client.follow(store.as_ref(), leader, now);
         self.status.update(&self.cx, &self.client, now);
     }
 
@@ -283,8 +288,9 @@ impl Engine {
             return true;
         }
         match peers.leader(now) {
-            Some((_, _, leading)) => {
-                self.client.has_left() && seat.is_none_or(|own| leading.released.contains(&own.id))
+            Some((_, copy, leading)) => {
+                let has_left = self.client.has_left() || copy.suspended_by.is_some();
+                has_left && seat.is_none_or(|own| leading.released.contains(&own.id))
             }
             None => !peers.has_majority(now) || self.client.has_left() && seat.is_none(),
         }

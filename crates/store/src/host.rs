@@ -98,7 +98,7 @@ pub enum Notice {
     LockLost(Hold, LockLoss),
     /// Describes an ordinary event for the log.
     Info(String),
-    /// Describes the contact with another store, or the replacement of one.
+    /// Describes the replacement of a store.
     Conflict(String),
     /// Describes why this replica no longer keeps a copy, and whether it will try again.
     StorageFailed(String),

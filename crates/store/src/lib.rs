@@ -47,7 +47,9 @@ pub use self::host::{CheckScope, Datagram, Host, Notice, Priority, ViewMember};
 pub use self::listing::{Object, ObjectKind, Page, PageRequest};
 pub use self::message::fuzz;
 pub use self::network::fuzz_network;
-pub use self::status::{Availability, Metrics, Role, Status, StoreId, Voter};
+pub use self::status::{
+    Availability, ConflictingStore, Metrics, ParseStoreIdError, Role, Status, StoreId, Voter,
+};
 #[cfg(feature = "testing")]
 pub use self::storage::SimulatedDisk;
 pub use self::transaction::{Comparison, EntryWrite, Transaction};

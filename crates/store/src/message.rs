@@ -160,7 +160,8 @@ pub(crate) enum Holding {
     Failed(Option<Identity>),
 }
 
-/// A store, and the stores that it has replaced.
+/// A store, and the stores that it has replaced. These can grow, and members learn of that at
+/// different times, so only `id` tells whether two identities belong to the same store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) id: StoreId,
@@ -175,14 +176,30 @@ impl Identity {
             predecessors.push(identity.id);
             predecessors.extend(&identity.predecessors);
         }
+        predecessors.retain(|predecessor| *predecessor != id);
         predecessors.sort_unstable_by(|a, b| b.cmp(a));
         predecessors.dedup();
-        predecessors.truncate(MAX_PREDECESSORS);
+        if predecessors.len() > MAX_PREDECESSORS {
+            // The oldest one is the most likely to be pinned.
+            predecessors.drain(MAX_PREDECESSORS - 1..predecessors.len() - 1);
+        }
         Self { id, predecessors }
     }
 
+    /// Returns this identity, with `other` and its predecessors as further predecessors.
+    pub(crate) fn including(&self, other: &Self) -> Self {
+        Self::new(self.id, &[self.clone(), other.clone()])
+    }
+
+    /// Returns whether this is the store `id`, or has replaced it.
+    pub(crate) fn continues(&self, id: StoreId) -> bool {
+        self.id == id || self.predecessors.contains(&id)
+    }
+
+    /// Returns whether `other` must retire in favour of this store. After contradictory commands
+    /// each lists the other, and the earlier one remains.
     pub(crate) fn succeeds(&self, other: &Self) -> bool {
-        self.predecessors.contains(&other.id)
+        self.continues(other.id) && (!other.continues(self.id) || self.id < other.id)
     }
 }
 
@@ -204,6 +221,10 @@ pub(crate) struct CopyInfo {
     /// Present while it is a leader that reaches a majority.
     pub(crate) leading: Option<Leading>,
     pub(crate) audit: AuditInfo,
+    /// Whether this copy has a write. If not, the store may still have one.
+    pub(crate) is_written: bool,
+    /// See [`Lineage::suspended_by`](crate::state::Lineage::suspended_by).
+    pub(crate) suspended_by: Option<StoreId>,
 }
 
 /// How the state of a replica compares with those of the voters.
@@ -310,15 +331,23 @@ pub(crate) enum Request {
         chunk: Bytes,
         is_backup: bool,
     },
-    /// Asks for the chunk of a backup with this index. `u64::MAX` asks only for its size.
+    /// Asks for the chunk of a backup with this index.
     Download {
         index: u64,
         is_retired: bool,
     },
     /// Continues this store alone, under a new identity.
     Recover(StoreId),
-    /// Replaces the store by the uploaded snapshot.
-    Restore,
+    /// Replaces `store` by the uploaded snapshot. A store that has been written needs `replace`.
+    Restore {
+        store: Option<StoreId>,
+        replace: bool,
+    },
+    /// Makes the store `keep` the successor of `retire`.
+    Resolve {
+        keep: StoreId,
+        retire: Identity,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -374,6 +403,25 @@ mod tests {
             assert_eq!(serde_json::to_string(&value).expect("valid JSON"), json);
             assert_eq!(encode(&value), bytes, "{json}");
         }
+    }
+
+    fn identity(created: u64, earlier: &[Identity]) -> Identity {
+        Identity::new(StoreId { created, nonce: 0 }, earlier)
+    }
+
+    #[test]
+    fn two_stores_never_succeed_each_other() {
+        let (earlier, later) = (identity(1, &[]), identity(2, &[]));
+        assert!(!earlier.succeeds(&earlier) && later.including(&earlier).succeeds(&earlier));
+        let (earlier, later) = (earlier.including(&later), later.including(&earlier));
+        assert!(earlier.succeeds(&later) && !later.succeeds(&earlier));
+    }
+
+    #[test]
+    fn identity_keeps_its_first_and_its_latest_predecessors() {
+        let last = (1..=40).fold(identity(0, &[]), |earlier, n| identity(n, &[earlier]));
+        let listed = (0..40).filter(|n| last.succeeds(&identity(*n, &[])));
+        assert!(listed.eq([0].into_iter().chain(9..40)));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The state of the store, as one member knows it.
 
 use std::fmt;
+use std::str::FromStr;
 use std::time::Duration;
 
 use rgroups_wire::Uuid;
@@ -21,6 +22,43 @@ impl fmt::Display for StoreId {
     }
 }
 
+/// The error of parsing a [`StoreId`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a store id as `rgroups store status` prints it, such as 6640f1c2a9b3e-5f0c21d7")]
+#[non_exhaustive]
+pub struct ParseStoreIdError;
+
+impl FromStr for StoreId {
+    type Err = ParseStoreIdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (created, nonce) = text.split_once('-').ok_or(ParseStoreIdError)?;
+        let id = Self {
+            created: u64::from_str_radix(created, 16).map_err(|_| ParseStoreIdError)?,
+            nonce: u32::from_str_radix(nonce, 16).map_err(|_| ParseStoreIdError)?,
+        };
+        // This rejects an id whose end is cut off.
+        if id.to_string().eq_ignore_ascii_case(text) { Ok(id) } else { Err(ParseStoreIdError) }
+    }
+}
+
+/// One of several stores in a cluster, none of which has replaced the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConflictingStore {
+    /// Its identity.
+    pub id: StoreId,
+    /// The size of its most complete reachable copy in bytes, as the quota counts it. It is updated
+    /// when it has changed by a tenth. `None` if no copy is reachable.
+    pub bytes: Option<u64>,
+    /// Whether a majority of its voters is reachable.
+    pub has_majority: bool,
+    /// Whether it was restored from a backup, and has stopped serving because it met the original.
+    pub is_suspended: bool,
+    /// The names of its reachable replicas, sorted.
+    pub replicas: Vec<String>,
+}
+
 /// Whether a member can execute operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Availability {
@@ -33,6 +71,8 @@ pub enum Availability {
     NoQuorum,
     /// Operations are executed, or wait for a failover that has just begun.
     Available,
+    /// The member cannot choose among several stores, or its store is suspended.
+    Conflict,
 }
 
 /// The part of a member in the store.
@@ -107,6 +147,8 @@ pub struct Status {
     pub stalled_replicas: Vec<String>,
     /// Whether this member's own disk has stalled.
     pub is_storage_stalled: bool,
+    /// The stores that are in conflict, ordered by id. Empty if there is no conflict.
+    pub conflict: Vec<ConflictingStore>,
 }
 
 /// Gauges and counters of one member.

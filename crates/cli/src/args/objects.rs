@@ -31,6 +31,8 @@ pub(crate) struct HostClusterArgs {
     pub(crate) cluster: String,
     #[command(flatten)]
     pub(crate) lease: LeaseArgs,
+    #[command(flatten)]
+    pub(crate) pin: super::store::PinArgs,
     /// Wait until the view has at least N members before starting the operation.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,

@@ -135,6 +135,7 @@ impl Cli {
                 | StoreAction::Restore { shared, .. }
                 | StoreAction::List { shared, .. }
                 | StoreAction::AllowNewCounters(shared)
+                | StoreAction::Resolve { shared, .. }
                 | StoreAction::Recover { shared, .. } => shared.join.connection.stack = stack,
                 StoreAction::Inspect { .. } => {}
             },

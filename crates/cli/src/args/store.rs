@@ -4,6 +4,8 @@ use super::objects::LeaseArgs;
 use super::{HttpArgs, JoinArgs, duration};
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+#[cfg(feature = "store")]
+use rgroups::{ChannelBuilder, StoreId};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +14,28 @@ const MAX_VOTERS: i64 = 15;
 
 fn voter_count() -> RangedI64ValueParser<u32> {
     RangedI64ValueParser::new().range(1..=MAX_VOTERS)
+}
+
+/// A build without the store rejects the commands that take an id.
+#[cfg(not(feature = "store"))]
+type StoreId = String;
+
+#[derive(Debug, Args)]
+pub(crate) struct PinArgs {
+    /// Use only the store with this id, or a successor of it. A node then never founds a store, and
+    /// a command selects among stores that are in conflict. `rgroups store status` shows the ids.
+    #[arg(long, env = "RGROUPS_STORE_ID", value_name = "ID")]
+    store_id: Option<StoreId>,
+}
+
+#[cfg(feature = "store")]
+impl PinArgs {
+    pub(crate) fn apply(&self, builder: ChannelBuilder) -> ChannelBuilder {
+        match self.store_id {
+            Some(id) => builder.store_id(id),
+            None => builder,
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -49,6 +73,8 @@ pub(crate) struct NodeArgs {
     pub(crate) recover_after: Option<Duration>,
     #[command(flatten)]
     pub(crate) lease: LeaseArgs,
+    #[command(flatten)]
+    pub(crate) pin: PinArgs,
     #[command(flatten)]
     pub(crate) http: HttpArgs,
     /// Serve only /healthz, /readyz and /metrics on this address, without the cluster page.
@@ -141,7 +167,8 @@ pub(crate) enum StoreAction {
         shared: StoreClusterArgs,
         /// A file that `store backup` has written, or `-` for standard input.
         file: PathBuf,
-        /// Replace a store that has data. Its writes since the backup are lost.
+        /// Replace the current store even if it has been written to. If there is no such store,
+        /// replace the one that the backup was taken from. Never pass this to try out a backup.
         #[arg(long)]
         replace: bool,
     },
@@ -158,6 +185,22 @@ pub(crate) enum StoreAction {
         /// Continue with an empty store if no copy is reachable. All data is lost.
         #[arg(long)]
         allow_empty: bool,
+    },
+    /// End a conflict between two stores by retiring one of them.
+    ///
+    /// The members of the retired store move to the other one, now or when they return. Its
+    /// replicas keep their copies as backups. `store status` shows the ids.
+    ///
+    /// Example: rgroups store resolve demo --keep 6640f1c2a9b3e-5f0c21d7 --retire 66411d07c44a1-09be73aa
+    Resolve {
+        #[command(flatten)]
+        shared: StoreClusterArgs,
+        /// The store that continues.
+        #[arg(long, value_name = "ID")]
+        keep: StoreId,
+        /// The store that is given up. It need not be reachable.
+        #[arg(long, value_name = "ID")]
+        retire: StoreId,
     },
     /// Create counters on first use again, after a restore or a recovery.
     ///
@@ -186,6 +229,8 @@ pub(crate) struct StoreClusterArgs {
     /// Maximum time to wait for the result (default: only each step has a limit).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) pin: PinArgs,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }

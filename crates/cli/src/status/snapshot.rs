@@ -178,7 +178,11 @@ impl Snapshot {
             cluster: cluster.to_owned(),
             agreement,
             headline,
-            problems: disagreement.into_iter().chain(problems(&members)).collect(),
+            problems: disagreement
+                .into_iter()
+                .chain(problems(&members))
+                .chain(store_conflict(views))
+                .collect(),
             groups,
             topics: topics::build(views, &members),
             members,
@@ -209,6 +213,13 @@ impl Snapshot {
         snapshot.problems.push(why);
         snapshot
     }
+}
+
+/// Returns the problem that a member knows of several stores.
+fn store_conflict(views: &[ObservedView]) -> Option<String> {
+    let has_conflict = reports(views).any(|report| report.store.is_some_and(|s| s.has_conflict));
+    has_conflict
+        .then(|| "Several stores are in conflict (RG0940): see `rgroups store status`".into())
 }
 
 /// Describes the store, as the best-informed member of the view reports it.

@@ -1,6 +1,7 @@
 //! `store`: shows, lists, resizes, backs up, restores and recovers the store of a cluster.
 
 mod backup_file;
+pub(crate) mod conflict;
 mod copy;
 mod list;
 
@@ -57,6 +58,9 @@ pub(crate) async fn run(a: &StoreArgs, json: bool) -> Result<u8, Failure> {
         StoreAction::Restore { shared, file, replace } => {
             copy::restore(shared, file, *replace, json).await
         }
+        StoreAction::Resolve { shared, keep, retire } => {
+            conflict::resolve(shared, *keep, *retire, json).await
+        }
         StoreAction::Recover { shared, allow_empty } => {
             copy::recover(shared, *allow_empty, json).await
         }
@@ -68,7 +72,8 @@ async fn as_client(
     a: &StoreClusterArgs,
     operation: impl AsyncFnOnce(&Channel) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
-    let joining = join::builder(&a.join)?.administrative().store_client().join(&a.cluster);
+    let builder = a.pin.apply(join::builder(&a.join)?.administrative().store_client());
+    let joining = builder.join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
         let checked = async {
@@ -183,5 +188,6 @@ pub(crate) fn status_json(ch: &Channel, status: &StoreStatus) -> Value {
         "placement_warning": status.placement_warning(),
         "role": role(ch, status),
         "state_losses": status.state_losses,
+        "conflict": status.conflict.iter().map(conflict::to_json).collect::<Vec<_>>(),
     })
 }

@@ -351,6 +351,39 @@ fn killing_all_durable_voters_keeps_the_data() {
 }
 
 #[test]
+fn conflict_is_reported_and_resolved() {
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("conflict"));
+    let start = |name| node(&net, name, "1", &["--data-dir", &dir.path(name)]);
+    let [blue, red] = ["blue", "red"].map(|name| {
+        let mut node = start(name);
+        put_colour(&net, name);
+        await_voters(&mut node, &[name])["id"].as_str().expect("an id").to_owned()
+    });
+    let [mut kept, mut retired] = ["blue", "red"].map(start);
+    kept.find(TIMEOUT, |v| v["conflict"][1]["id"] == *red);
+
+    let shown = store(&net, "status", &[]);
+    let status = shown.object("store");
+    assert_eq!((shown.code, status["availability"].as_str()), (Some(6), Some("conflict")));
+    assert_eq!(status["conflict"][0]["id"], *blue);
+    assert!(status["conflict"][1]["bytes"].as_u64() > Some(0), "{status}");
+    assert_fails(&counter(&net, &["add"]), 1, "RG0940", "rgroups store resolve");
+    assert!(eventually(TIMEOUT, || kept.stderr().contains("RG0940")), "{}", kept.stderr());
+
+    let selected = net.start("map", "M", &["m", "get", "colour", "--store-id", &red]).wait(TIMEOUT);
+    assert_eq!(selected.object("value")["value"], "red");
+    let backup = store(&net, "backup", &[&dir.path("backup"), "--store-id", &red]);
+    assert_eq!(backup.object("backup")["id"], *red);
+    assert_eq!(store(&net, "status", &["--store-id", &red[..red.len() - 1]]).code, Some(2));
+
+    let resolved = store(&net, "resolve", &["--keep", &blue, "--retire", &red]);
+    assert_eq!(resolved.object("resolve")["retired"], *red);
+    retired.find(TIMEOUT, |v| v["id"] == *blue && v["state_losses"] == 1);
+    assert_eq!(colour(&net), "blue");
+    assert!(dir.0.join(format!("red/retired-{red}.backup")).exists());
+}
+
+#[test]
 fn locked_foreign_and_corrupt_directories_are_refused() {
     let (net, dir) = (Net::udp(RGROUPS), TempDir::new("refused"));
     let data = dir.path("data");

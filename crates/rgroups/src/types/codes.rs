@@ -834,8 +834,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0928",
         None,
-        "this replica has met another store of the same cluster, has given up its copy, or has \
-         started a successor of its store",
+        "this replica has given up its store in favour of another, or has started a restored or \
+         recovered one",
         "if the retired store had data that is needed, save it with `rgroups store backup \
          --retired`; name the founders to prevent a second founding",
     ),
@@ -845,6 +845,13 @@ pub const ALL: &[Code] = &[
         "the storage of this replica has failed, so it no longer votes and continues as a client",
         "free or repair the disk, and the replica reopens its data directory; for other causes, \
          follow the message and restart the member",
+    ),
+    code(
+        "RG0940",
+        None,
+        "the cluster has several stores, and none of them is given up without a command",
+        "compare them with `rgroups store status`, and choose one with `rgroups store resolve \
+         CLUSTER --keep ID --retire ID`",
     ),
     code(
         "RG0950",

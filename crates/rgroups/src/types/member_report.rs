@@ -79,6 +79,9 @@ pub enum Availability {
     NoQuorum,
     /// Operations are executed, or wait for a failover that began less than six election timeouts ago.
     Available,
+    /// The member has found several stores and does not guess which is right, or its store was
+    /// restored from a backup and is suspended because it has met the original.
+    Conflict,
 }
 
 /// The state of the store, as one member knows it.
@@ -99,6 +102,9 @@ pub struct StoreReport {
     pub is_leader: bool,
     /// How often this member has moved to another store, which may lack acknowledged updates.
     pub state_losses: u64,
+    /// Whether this member knows of several stores, none of which has replaced the others.
+    #[serde(default)]
+    pub has_conflict: bool,
     /// The size that counts against the quota, in bytes.
     pub bytes: u64,
     /// The quota, in bytes.
@@ -305,6 +311,7 @@ mod tests {
             "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled"],
         "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
             "verified_index": 3, "corrupt_replicas": 1, "disputed_replicas": 2,
+            "has_conflict": true,
             "target_voters": 5, "is_voter": true, "is_leader": false, "state_losses": 2, "bytes": 4,
             "quota": 6, "term": 7, "log_index": 8, "pending_requests": 9, "locks_held": 10,
             "locks_lost": 11},

@@ -27,7 +27,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(targets: &[SocketAddr]) -> Self {
-        let dir = std::env::temp_dir().join(format!("rgroups-prometheus-{}", std::process::id()));
+        let dir = std::env::temp_dir().join(format!("rgroups-prometheus-{}", targets[0].port()));
         let config = json!({
             "global": {"scrape_interval": "2s", "evaluation_interval": "1s"}, "rule_files": [RULES],
             "scrape_configs": [{"job_name": "members", "static_configs": [{"targets": targets}]}],
@@ -123,4 +123,25 @@ async fn each_alert_fires_in_its_fault() {
 
     a.evict(c.address(), "test").await.unwrap();
     prometheus.expect_alerts(&["RgroupsMemberStopped"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus"]
+async fn conflict_and_state_loss_raise_their_alerts() {
+    let config = config(Kind::Udp);
+    let a = Channel::builder(config.clone()).voters(1).join("rivals").await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let prometheus = Prometheus::start(&[listener.local_addr().unwrap()]);
+    tokio::spawn(axum::serve(listener, a.monitor().router()).into_future());
+
+    let other = "1-00000002".parse().unwrap();
+    let _b = Channel::builder(config).voters(1).store_id(other).join("rivals").await.unwrap();
+    prometheus.expect_alerts(&["RgroupsStoreConflict"]);
+    a.resolve_store_conflict(a.store_status().unwrap().id.unwrap(), other).await.unwrap();
+    prometheus.expect("ALERTS", "alertname", &[]);
+
+    let mut backup = Vec::new();
+    a.backup_store(&mut backup).await.unwrap();
+    a.restore_store(&mut &backup[..], true).await.unwrap();
+    prometheus.expect_alerts(&["RgroupsStateLost"]);
 }

@@ -23,7 +23,7 @@ pub(crate) use self::status::StatusTracker;
 pub(crate) use self::watches::WatchProgress;
 use self::watches::{Sink, Watches};
 use crate::context::Context;
-use crate::message::{Lane, Message, ToClient, ToLeader, encoded_len};
+use crate::message::{Identity, Lane, Message, ToClient, ToLeader, encoded_len};
 use crate::state::{LISTING_PAGE_BYTES, Operation, RequestId, SessionId};
 use crate::{
     Acquire, CounterAction, Execute, Failure, Hold, MAX_OPERATION_BYTES, MAX_REQUESTS, Metrics,
@@ -176,8 +176,14 @@ impl Client {
     }
 
     /// Connects to the current leader of `store`.
-    pub(crate) fn follow(&mut self, store: Option<StoreId>, leader: Option<Target>, now: Time) {
-        self.store = self.store.or(store);
+    pub(crate) fn follow(&mut self, store: Option<&Identity>, leader: Option<Target>, now: Time) {
+        // A client loses nothing by turning from a store that it has never used to an unrelated one.
+        let is_unused = self.session.is_none() && self.cx.config.replica.is_none();
+        if let Some(store) = store
+            && self.store.is_none_or(|known| is_unused && !store.continues(known))
+        {
+            self.store = Some(store.id);
+        }
         if let Link::Up(target) | Link::Suspended(target) = self.link {
             if leader == Some(target) {
                 self.link = Link::Up(target);

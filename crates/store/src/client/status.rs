@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::message::{Holding, Seat};
 use crate::network::Peers;
 use crate::replica::CAUGHT_UP;
-use crate::{Availability, Metrics, Notice, Role, Status, Time, Voter, lock};
+use crate::{Availability, ConflictingStore, Metrics, Notice, Role, Status, Time, Voter, lock};
 
 /// A failover of up to this many election timeouts does not change the availability.
 const FAILOVER_GRACE: u32 = 6;
@@ -54,6 +54,21 @@ fn has_caught_up(peers: &Peers, now: Time) -> bool {
     !leading.has_vacancy || needs_disk && !own.node.is_durable
 }
 
+/// Describes the conflict, if any. Sizes stay as `reported` until they have changed by a tenth, so that
+/// not every write changes the status.
+fn conflict(peers: &Peers, reported: &[ConflictingStore], now: Time) -> Vec<ConflictingStore> {
+    let mut stores = peers.conflict(now);
+    for (store, reported) in stores.iter_mut().zip(reported) {
+        if let (Some(new), Some(old)) = (store.bytes, reported.bytes)
+            && store.id == reported.id
+            && new.abs_diff(old) < old / 10
+        {
+            store.bytes = Some(old);
+        }
+    }
+    stores
+}
+
 impl StatusTracker {
     /// Reports the status to the host if it has changed, and updates the metrics.
     pub(crate) fn update(&mut self, cx: &Context, client: &Client, now: Time) {
@@ -69,6 +84,7 @@ impl StatusTracker {
             store: peers.store.as_ref().map(|identity| identity.id),
             leader: peers.leader(now).map(|(member, ..)| member),
             session: client.session,
+            conflict: conflict(peers, &self.status.conflict, now),
             state_losses: client.state_losses,
             is_settled: self.status.is_settled
                 || client.is_connected() && has_caught_up(peers, now),
@@ -95,7 +111,8 @@ impl StatusTracker {
             metrics = Metrics { bytes, quota, term, log_index, ..metrics };
         }
         for replica in peers.replicas(now) {
-            if status.voters.is_empty() && replica.info.known_store() == peers.store.as_ref() {
+            let store = replica.info.known_store().map(|identity| identity.id);
+            if status.voters.is_empty() && store == status.store {
                 let seats = replica.info.last_voters.iter();
                 status.voters = seats.map(|seat| describe(seat, peers, now)).collect();
             }
@@ -143,6 +160,12 @@ impl StatusTracker {
     ) -> Availability {
         let grace = cx.config.election_timeout * FAILOVER_GRACE;
         let joined_at = *self.joined_at.get_or_insert(now);
+        if peers.is_surveying() {
+            return Availability::Synchronizing;
+        }
+        if peers.is_suspended(now) || status.store.is_none() && !status.conflict.is_empty() {
+            return Availability::Conflict;
+        }
         if peers.has_majority(now) && !peers.has_store_stalled(now) {
             return match self.connected_at {
                 Some(at) if at == now => Availability::Available,

@@ -26,7 +26,7 @@ pub fn fuzz_network(mut input: &[u8]) {
         input = rest;
         now += Duration::from_millis(u64::from(selector / 4).pow(3));
         network.receive(Uuid::new(1, (selector % 4).into()), datagram, now);
-        network.peers.choose_store(now);
+        network.peers.choose_store(&Config::default(), now);
         network.ping(true, now);
         network.reset_stalled(now);
         let (sent, _) = network.flush(now);

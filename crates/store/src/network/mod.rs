@@ -3,8 +3,10 @@
 //! Every member pings the voters, and so learns their [`Presence`]. If a peer does not answer, a
 //! voter that does relays the traffic, so one broken link affects nobody.
 
+mod choice;
 mod fuzzing;
 mod peers;
+mod stores;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -17,9 +19,10 @@ use rgroups_wire::Uuid;
 
 pub use self::fuzzing::fuzz_network;
 pub(crate) use self::peers::{Live, Peers};
+pub(crate) use self::stores::{KnownStore, Standing};
 use self::stream::{Receiver, Sender};
 use crate::message::{Frame, Lane, Message, Presence, decode, encode};
-use crate::{Config, Datagram, Priority, Time};
+use crate::{Config, Datagram, Priority, Time, ViewMember};
 
 /// The connection to one peer.
 #[derive(Debug, Default)]
@@ -46,6 +49,8 @@ pub(crate) struct Network {
     /// Selects among the possible relays.
     relay_turn: usize,
     datagrams: Vec<Datagram>,
+    /// The replicas of the view that have not been heard since they entered it.
+    newcomers: BTreeSet<Uuid>,
 }
 
 impl Network {
@@ -60,6 +65,7 @@ impl Network {
             last_stream: 0,
             relay_turn: 0,
             datagrams: Vec::new(),
+            newcomers: BTreeSet::new(),
         }
     }
 
@@ -171,13 +177,25 @@ impl Network {
         }
     }
 
+    /// Arranges to ping the replicas that the next `view` adds, because they may hold another store.
+    pub(crate) fn note_newcomers(&mut self, view: &[ViewMember]) {
+        let replicas = view.iter().filter(|member| member.is_replica).map(|member| member.address);
+        let is_new =
+            |member: &Uuid| self.newcomers.contains(member) || !self.peers.is_in_view(*member);
+        self.newcomers = replicas.filter(is_new).collect();
+    }
+
     /// Sends the pings that are due: to the voters, and with `is_searching` also to the other replicas
     /// of the view, which may hold another store or a later membership.
     pub(crate) fn ping(&mut self, is_searching: bool, now: Time) {
         let mut relays = self.peers.voters(now);
         let mut targets = relays.clone();
-        for member in self.peers.view.iter().filter(|member| member.is_replica && is_searching) {
+        self.newcomers.retain(|member| self.peers.live(*member, now).is_none());
+        for member in self.peers.view.iter().filter(|member| member.is_replica) {
             let address = member.address;
+            if !is_searching && !self.newcomers.contains(&address) {
+                continue;
+            }
             let is_quiet = self.peers.quiet_for(address, now).is_none_or(|quiet| {
                 quiet > self.silence / 3 || self.peers.live(address, now).is_none()
             });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rgroups_wire::Uuid;
 
+use super::choice::Tie;
 use crate::message::{CopyInfo, Holding, Identity, Leading, Life, Presence, ReplicaInfo, Seat};
 use crate::replica::types::NodeId;
 use crate::{Time, ViewMember};
@@ -66,6 +67,9 @@ pub(crate) struct Peers {
     pub(crate) store: Option<Identity>,
     /// Whether a change may affect the status, or the replica's decisions.
     pub(crate) has_changed: bool,
+    pub(super) tie: Tie,
+    /// Whether this member knew of several stores when it last chose one.
+    pub(crate) has_rivals: bool,
 }
 
 /// Returns whether two states of a member differ in more than their gauges.
@@ -90,7 +94,16 @@ fn differs(old: &Presence, new: &Presence) -> bool {
 impl Peers {
     pub(crate) fn new(local: Uuid, silence: Duration) -> Self {
         let peers = BTreeMap::from([(local, Peer::default())]);
-        Self { local, silence, peers, view: Vec::new(), store: None, has_changed: false }
+        Self {
+            local,
+            silence,
+            peers,
+            view: Vec::new(),
+            store: None,
+            has_changed: false,
+            tie: Tie::default(),
+            has_rivals: false,
+        }
     }
 
     /// Records that a datagram of `member` has arrived. Returns false if there are too many peers.
@@ -182,7 +195,7 @@ impl Peers {
     /// Returns the live replicas that hold a copy of this member's store.
     pub(crate) fn copies(&self, now: Time) -> impl Iterator<Item = (Live<'_>, &CopyInfo)> {
         let copies = self.replicas(now).filter_map(|live| Some((live, live.info.copy()?)));
-        copies.filter(|(_, copy)| Some(&copy.identity) == self.store.as_ref())
+        copies.filter(|(_, copy)| Some(copy.identity.id) == self.store_id())
     }
 
     /// Returns the live leader of this member's store.
@@ -196,7 +209,7 @@ impl Peers {
     pub(crate) fn latest(&self) -> Option<(Uuid, &CopyInfo)> {
         let copies = self.peers.iter().filter_map(|(member, peer)| {
             let copy = peer.presence.replica.as_ref()?.copy()?;
-            (Some(&copy.identity) == self.store.as_ref()).then_some((*member, copy))
+            (Some(copy.identity.id) == self.store_id()).then_some((*member, copy))
         });
         copies.max_by_key(|(_, copy)| (copy.membership, copy.last_log))
     }
@@ -273,28 +286,6 @@ impl Peers {
         voters.sort_unstable();
         voters.dedup();
         voters
-    }
-
-    /// Selects the store that this member uses. It stays with its store while a copy is live, unless
-    /// it meets a successor.
-    pub(crate) fn choose_store(&mut self, now: Time) {
-        let has_copy = self.copies(now).next().is_some();
-        let mut candidates = Vec::new();
-        for Live { info, .. } in self.replicas(now) {
-            let Some(other) = info.known_store() else { continue };
-            let is_leading = info.copy().is_some_and(|copy| copy.leading.is_some());
-            let is_better = self.store.as_ref().is_none_or(|own| {
-                other.succeeds(own) || is_leading && !has_copy && !own.succeeds(other)
-            });
-            if is_better {
-                candidates.push((is_leading, other));
-            }
-        }
-        let best = candidates.into_iter().min_by_key(|(is_leading, other)| (!is_leading, other.id));
-        if let Some((_, identity)) = best {
-            self.store = Some(identity.clone());
-            self.has_changed = true;
-        }
     }
 
     /// Forgets the peers that have been silent for long, and returns them.

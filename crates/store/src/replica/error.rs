@@ -6,9 +6,9 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use crate::Medium;
 use crate::corruption::Corruption;
 use crate::state::SnapshotError;
+use crate::{Medium, StoreId};
 
 /// A failure after which the replica gives up its copy.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +24,11 @@ pub(super) enum ReplicaError {
     Unusable { medium: Medium, cause: Box<ReplicaError> },
     #[error("it belongs to the cluster {cluster:?}")]
     OtherCluster { cluster: String },
+    #[error(
+        "it holds the store {store}, but this member is pinned to {pin}; correct the pin or the \
+         path, or move the directory away"
+    )]
+    NotPinned { store: StoreId, pin: StoreId },
     #[error("it has a log, but no store")]
     LogWithoutStore,
     #[error("it did not open within {0:?}; the disk may be hung")]
@@ -72,6 +77,14 @@ pub(super) enum Refusal {
     NoCopy,
     #[error("it holds no copy of this store")]
     NoCopyOfStore,
+    #[error("the store {0} has been written to, so only the option `replace` discards it")]
+    Written(StoreId),
+    #[error(
+        "the store {0} has no leader that can confirm that it is unused, so only the option `replace` discards it"
+    )]
+    MaybeWritten(StoreId),
+    #[error("its store cannot become the successor of {0}")]
+    CannotSucceed(StoreId),
     #[error("it has retired no store")]
     NothingRetired,
     #[error("it reaches a majority of the voters")]

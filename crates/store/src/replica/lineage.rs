@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use super::error::ReplicaError;
 use super::types::{Node, NodeId};
 use super::{Replica, Result};
-use crate::message::{CopyInfo, Holding, Identity, Life};
-use crate::network::{Live, Peers};
-use crate::{Founders, Notice, Time};
+use crate::message::{Holding, Identity, Life};
+use crate::network::{KnownStore, Live, Peers, Standing};
+use crate::state::{Command, Lineage};
+use crate::{Founders, StoreId, Time, runtime};
 
 /// The number of election timeouts after which a founding that has not succeeded is repeated.
 const FOUNDING_TIMEOUT: u32 = 10;
-/// The number of election timeouts for which a store may lack a leader while a later one has one.
+/// The number of election timeouts for which a store in memory may lack a leader while a later one
+/// has one.
 const CONFLICT_TIMEOUT: u32 = 20;
 
 enum Decision {
@@ -21,7 +24,11 @@ enum Decision {
     StandBy(Identity),
     /// Gives up the copy in favour of this store.
     Retire(Identity),
-    Recover,
+    Recover(StoreId),
+    /// Records that the store has these predecessors.
+    Extend(Identity),
+    /// Puts a yield or a suspension into the log, which orders it with the clients' writes.
+    Propose(Command),
 }
 
 /// Returns whether this member hears all replicas of its view, and none knows of a store.
@@ -29,7 +36,30 @@ pub(super) fn sees_no_store(peers: &Peers, now: Time) -> bool {
     peers.hears_view(now) && peers.replicas(now).all(|live| live.info.known_store().is_none())
 }
 
+/// Returns whether the store `own`, which was never written, yields to `rival`. The rule must not hold
+/// in both directions, although each leader may see only an outdated copy of the other store.
+fn yields(own: &KnownStore<'_>, rival: &KnownStore<'_>) -> bool {
+    let ranks_lower =
+        !own.is_durable() || rival.is_written() || rival.identity.id < own.identity.id;
+    ranks_lower && rival.is_durable() && rival.standing() >= Standing::Minority
+}
+
 impl Replica {
+    /// Makes an empty replica a standby of the pinned store, so that it founds none. Fails if the
+    /// replica holds a copy of another store.
+    pub(super) fn apply_pin(&mut self) -> Result<()> {
+        let Some(pin) = self.cx.config.pin else { return Ok(()) };
+        match &self.meta.store {
+            Some(store) if store.continues(pin) => {}
+            Some(store) if self.meta.has_copy => {
+                return Err(ReplicaError::NotPinned { store: store.id, pin });
+            }
+            // This is not written to the directory, so a mistyped pin leaves no trace.
+            Some(_) | None => self.meta.store = Some(Identity::new(pin, &[])),
+        }
+        Ok(())
+    }
+
     pub(super) fn is_founder(&self, name: &str) -> bool {
         match &self.config.founders {
             Founders::Named(names) => names.iter().any(|founder| founder == name),
@@ -73,41 +103,81 @@ impl Replica {
 
     fn decide(&mut self, peers: &Peers, now: Time) -> Option<Decision> {
         let Some(node) = &self.node else { return self.decide_without_copy(peers, now) };
-        let (own, election_timeout) = (&node.identity, self.cx.config.election_timeout);
-        let copies = peers.replicas(now).filter_map(|live| live.info.copy());
-        let others: Vec<&CopyInfo> =
-            copies.filter(|copy| copy.is_established && copy.identity != *own).collect();
         if !node.is_established {
+            let mut copies = peers.replicas(now).filter_map(|live| live.info.copy());
+            let is_late =
+                copies.any(|copy| copy.is_established && copy.identity.id != node.identity.id);
             let is_overdue = now > node.started_at + node.election_time() * FOUNDING_TIMEOUT;
-            let is_futile = !others.is_empty() || is_overdue && self.founders(peers, now).is_some();
+            let is_futile = is_late || is_overdue && self.founders(peers, now).is_some();
             return is_futile.then_some(Decision::Abandon);
         }
-        if let Some(successor) = others.iter().find(|other| other.identity.succeeds(own)) {
-            return Some(Decision::Retire(successor.identity.clone()));
+        let lineage = node.machine.applied().state.lineage.clone();
+        if let Some(successor) = lineage.yielded_to {
+            return Some(Decision::Retire(successor));
         }
-        let mut rivals = others.iter().filter(|other| !own.succeeds(&other.identity));
-        for rival in rivals.clone().filter(|rival| self.reported_rivals.insert(rival.identity.id)) {
-            self.cx.notify(Notice::Conflict(format!(
-                "this member holds the store {}, and has met the unrelated store {}; the later one \
-                 stops, unless only it has a majority",
-                own.id, rival.identity.id
-            )));
+        let mut rivals = peers.stores(now);
+        let position =
+            rivals.iter().position(|store| store.identity.continues(node.identity.id))?;
+        let own = rivals.remove(position);
+        if own.identity.id != node.identity.id {
+            return Some(Decision::Retire(own.identity));
         }
-        let rival = rivals.rfind(|rival| rival.leading.is_some()).map(|rival| &rival.identity);
+        if own.identity != node.identity {
+            return Some(Decision::Extend(own.identity));
+        }
+        let leads = node.leader.as_ref().is_some_and(|leader| leader.is_active);
+        if leads
+            && now >= self.next_proposal
+            && let Some(command) = self.concession(&own, &lineage, &rivals)
+        {
+            self.next_proposal = now + self.cx.config.election_timeout;
+            return Some(Decision::Propose(command));
+        }
+
+        let rival = rivals.iter().find(|rival| rival.is_led());
         if peers.has_majority(now) || peers.view.is_empty() {
             self.had_majority_at = now;
         }
         if peers.leader(now).is_some() || rival.is_none() {
             self.unrivalled_at = now;
         }
+        // A recovery beside a rival would make two stores serve.
         if let Some(rival) = rival {
-            let has_lost = now > self.unrivalled_at + election_timeout * CONFLICT_TIMEOUT;
-            return (rival.id < own.id || has_lost).then(|| Decision::Retire(rival.clone()));
+            let has_lost = self.loses_automatically(&own, rival, now);
+            return has_lost.then(|| Decision::Retire(rival.identity.clone()));
         }
         let is_overdue = now - self.had_majority_at > self.config.recover_after?;
         let (best, _) =
             peers.copies(now).max_by_key(|(live, copy)| (copy.last_log, live.info.id))?;
-        (is_overdue && best.member == self.cx.local).then_some(Decision::Recover)
+        (is_overdue && best.member == self.cx.local).then_some(Decision::Recover(own.identity.id))
+    }
+
+    /// Returns the command with which the leader of `own` gives way to one of `rivals`, if it must.
+    fn concession(
+        &self,
+        own: &KnownStore<'_>,
+        lineage: &Lineage,
+        rivals: &[KnownStore<'_>],
+    ) -> Option<Command> {
+        if !lineage.is_written && self.cx.config.pin.is_none() {
+            let winner = rivals.iter().find(|rival| yields(own, rival))?;
+            return Some(Command::Yield(winner.identity.including(&own.identity)));
+        }
+        let origin = lineage.origin?;
+        if own.identity.continues(origin) || lineage.suspended_by(&own.identity).is_some() {
+            return None;
+        }
+        let serving =
+            rivals.iter().find(|rival| rival.is_led() && rival.identity.continues(origin))?;
+        Some(Command::Suspend(serving.identity.id))
+    }
+
+    /// Returns whether `own` retires without a command, because it is in memory and `rival` is led.
+    fn loses_automatically(&self, own: &KnownStore<'_>, rival: &KnownStore<'_>, now: Time) -> bool {
+        let is_permitted = self.cx.config.pin.is_none_or(|pin| rival.identity.continues(pin));
+        let is_overdue =
+            now > self.unrivalled_at + self.cx.config.election_timeout * CONFLICT_TIMEOUT;
+        is_permitted && !own.is_durable() && (rival.identity.id < own.identity.id || is_overdue)
     }
 
     pub(super) async fn review_lineage(&mut self) -> Result<()> {
@@ -125,7 +195,13 @@ impl Replica {
                 self.reset(self.meta.id, Some(identity), false).await?
             }
             Some(Decision::Retire(winner)) => self.give_up(Some(winner)).await?,
-            Some(Decision::Recover) => drop(self.succeed(None).await?),
+            Some(Decision::Recover(store)) => drop(self.recover(store).await?),
+            Some(Decision::Extend(identity)) => self.record_predecessors(identity).await?,
+            Some(Decision::Propose(command)) => {
+                if let Some(node) = &self.node {
+                    runtime::spawn(node.propose(command));
+                }
+            }
         }
         self.announce()
     }

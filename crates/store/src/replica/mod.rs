@@ -12,6 +12,7 @@ mod machine;
 mod node;
 mod progress;
 mod seats;
+mod succession;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ mod watch_index;
 mod watcher;
 mod watchers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use openraft::Membership;
@@ -111,7 +112,8 @@ struct Replica {
     last_voters: Vec<Seat>,
     /// The number of epochs in which this replica has led.
     epochs: u64,
-    reported_rivals: BTreeSet<StoreId>,
+    /// The leader proposes no yield or suspension before this time.
+    next_proposal: Time,
     /// When this replica last reached a majority.
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
@@ -142,7 +144,7 @@ pub(crate) fn spawn(
         raft_calls: Arc::new(Semaphore::new(MAX_STALLED_CALLS)),
         last_voters: Vec::new(),
         epochs: 0,
-        reported_rivals: BTreeSet::new(),
+        next_proposal: Time::ZERO,
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
     };
@@ -166,10 +168,11 @@ impl Replica {
                 return Err(self.unusable(ReplicaError::OtherCluster { cluster }));
             }
         }
+        self.apply_pin().map_err(|cause| self.unusable(cause))?;
         if self.meta.has_copy {
             self.start(stored).await.map_err(|cause| self.unusable(cause))?;
-        } else if self.cx.network().peers.store.is_none() {
-            self.cx.network().peers.store.clone_from(&self.meta.store);
+        } else if let Some(store) = &self.meta.store {
+            self.cx.network().peers.adopt_unless_known(store);
         }
         self.announce()
     }
@@ -233,6 +236,7 @@ impl Replica {
                     ToLeader::Hello { store, .. } => store == node.identity.id,
                     _ => true,
                 });
+                let node = node.filter(|node| !node.is_suspended());
                 let leader = node.and_then(|node| node.leader.as_mut()).filter(|_| was_active);
                 if !leader.is_some_and(|leader| leader.receive(member, connection, message)) {
                     self.cx.send(
@@ -251,7 +255,7 @@ impl Replica {
                     copy.voters.iter().any(|seat| seat.id == node.id && seat.is_old)
                 });
                 drop(network);
-                if follows {
+                if follows && !node.is_suspended() {
                     let leader = node.machine.applied().state.leader(&name);
                     respond(leader);
                 }
@@ -319,7 +323,7 @@ impl Replica {
             (Some(node), _) => {
                 let copy = node.review(&self.config, &mut self.epochs)?;
                 if copy.is_established {
-                    self.cx.network().peers.store.get_or_insert_with(|| copy.identity.clone());
+                    self.cx.network().peers.adopt_unless_known(&copy.identity);
                 }
                 Holding::Copy(copy)
             }
@@ -378,6 +382,13 @@ impl Replica {
     }
 
     async fn retire(&mut self, copy: Snapshot, successor: StoreId) -> Result<()> {
+        if copy.state.lineage.yielded_to.is_some() {
+            self.cx.notify(Notice::Conflict(format!(
+                "the store {} was never written, and has yielded to {successor}",
+                copy.identity.id
+            )));
+            return Ok(());
+        }
         self.write(vec![Write::Retire(copy.clone())]).await?;
         self.cx.notify(Notice::Conflict(format!(
             "the store {} has stopped at this member in favour of {successor}; `rgroups store \
@@ -397,19 +408,15 @@ impl Replica {
         }
         self.reset(new_id(), winner, false).await?;
         self.announce()?;
-        self.cx.network().peers.store.clone_from(&self.meta.store);
+        self.cx.network().peers.adopt(self.meta.store.clone());
         Ok(())
     }
 
-    /// Starts a successor of the store with this replica as its only voter. Its content is `backup`,
-    /// or else this replica's copy.
-    async fn succeed(&mut self, backup: Option<Snapshot>) -> Result<Response> {
+    /// Starts the store `identity` with this replica as its only voter. Its content is `backup`, or
+    /// else this replica's copy.
+    async fn succeed(&mut self, identity: Identity, backup: Option<Snapshot>) -> Result<Response> {
         let own = self.stop_node().await?;
-        let known = self.cx.network().peers.store.clone();
         let copies = || own.iter().chain(&backup);
-        let earlier: Vec<Identity> =
-            copies().map(|copy| copy.identity.clone()).chain(known).collect();
-        let identity = self.new_identity(&earlier);
         let not_before =
             copies().map(|copy| copy.state.time).fold(self.cx.host.wall_clock(), u64::max);
         let mut state = match (backup, own) {
@@ -425,8 +432,8 @@ impl Replica {
         state.target_voters = self.config.voters;
         let response = Response::Done(identity.id, state.bytes());
         self.cx.notify(Notice::Conflict(format!(
-            "starting the store {} with {} bytes as the successor of an earlier one, whose last \
-             writes may be lost",
+            "starting the store {} with {} bytes of an earlier one, whose last writes \
+             may be lost",
             identity.id,
             state.bytes()
         )));
@@ -458,7 +465,7 @@ impl Replica {
         self.start(Stored { vote: Some(vote), purged: Some(first), snapshot, ..Stored::default() })
             .await?;
         self.announce()?;
-        self.cx.network().peers.store = Some(identity);
+        self.cx.network().peers.adopt(Some(identity));
         Ok(response)
     }
 
@@ -496,11 +503,12 @@ impl Replica {
             {
                 Err(Refusal::OtherStore)
             }
-            Request::Recover(_) => Ok(self.succeed(None).await?),
-            Request::Restore => match self.transfers.finish_upload(from) {
-                Ok(backup) => Ok(self.succeed(Some(backup)).await?),
+            Request::Recover(store) => Ok(self.recover(store).await?),
+            Request::Restore { store, replace } => match self.transfers.finish_upload(from) {
+                Ok(backup) => self.restore(backup, store, replace).await?,
                 Err(refusal) => Err(refusal),
             },
+            Request::Resolve { keep, retire } => self.resolve(keep, &retire).await?,
         };
         match response {
             Ok(response) => responder.respond(&self.cx, response),
@@ -515,8 +523,8 @@ impl Replica {
             let (peers, now) = (&self.cx.network().peers, self.cx.now());
             let copy = peers.live(sender, now).and_then(|live| live.info.copy());
             let copy = copy.filter(|copy| match &peers.store {
-                Some(known) => *known == copy.identity,
-                None => copy.is_established || lineage::sees_no_store(peers, now),
+                Some(known) => known.id == copy.identity.id,
+                None => lineage::sees_no_store(peers, now),
             });
             copy.filter(|copy| copy.identity.id == store && peers.own().life == Life::Running)
                 .cloned()

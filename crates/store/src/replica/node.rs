@@ -18,11 +18,11 @@ use super::progress::{self, Progress};
 use super::seats::{Candidate, Seats, Step};
 use super::timers::{RoundTrip, Timeout, Timers};
 use super::transport::Transport;
-use super::types::{NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
+use super::types::{LogId, NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
 use super::{CAUGHT_UP, ReplicaInput};
 use crate::context::Context;
-use crate::message::{CopyInfo, Holding, Identity, Leading, RaftRequest, Seat};
-use crate::state::Snapshot;
+use crate::message::{CopyInfo, Holding, Identity, Leading, RaftRequest, Seat, encode};
+use crate::state::{Batch, Command, Snapshot};
 use crate::storage::{Storage, Stored};
 use crate::{CheckScope, Config, Notice, ReplicaConfig, Time, runtime};
 
@@ -57,6 +57,15 @@ pub(super) struct RaftNode {
     /// The vote of the last leader whose departure from the view was acted on.
     abandoned: Option<Vote>,
     timers: Timers,
+    /// The content of the fullest copy when the log ended with this entry.
+    fullest: Option<(Option<LogId>, Content)>,
+}
+
+/// What the parties to a conflict need to know about a state.
+#[derive(Clone, Copy, Debug)]
+struct Content {
+    bytes: u64,
+    is_written: bool,
 }
 
 pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, ReplicaError> {
@@ -131,6 +140,7 @@ impl RaftNode {
             reviewed_at: now,
             abandoned: None,
             timers: Timers::new(&cx.config, round_trip, now),
+            fullest: None,
         })
     }
 
@@ -153,6 +163,43 @@ impl RaftNode {
             }
         }
         Ok(Snapshot { identity: self.identity.clone(), state })
+    }
+
+    /// Describes the applied state. A restarted node applies its log only once it has a leader, so in
+    /// a conflict it describes its fullest copy until then.
+    fn content(&mut self, now: Time) -> io::Result<Content> {
+        let network = self.cx.network();
+        let needs_log = network.peers.has_rivals && network.peers.leader(now).is_none();
+        drop(network);
+        if !needs_log {
+            let state = &self.machine.applied().state;
+            return Ok(Content { bytes: state.used_bytes(), is_written: state.lineage.is_written });
+        }
+        let last = self.log.last();
+        if let Some((_, content)) = self.fullest.filter(|(at, _)| *at == last) {
+            return Ok(content);
+        }
+        let state = self.fullest_copy()?.state;
+        let content = Content { bytes: state.used_bytes(), is_written: state.lineage.is_written };
+        self.fullest = Some((last, content));
+        Ok(content)
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.machine.applied().state.lineage.suspended_by(&self.identity).is_some()
+    }
+
+    /// Returns a future that proposes `command` if this node leads. It ends when the command is
+    /// applied or has failed, which only the state tells apart.
+    pub(super) fn propose(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
+        let term = self.leader.as_ref().map(|leader| leader.term);
+        let raft = self.raft.clone();
+        async move {
+            let Some(term) = term else { return };
+            let batch =
+                Batch { term, time: 0, quota: u64::MAX, commands: vec![Command::Sweep, command] };
+            let _ = raft.client_write(Payload(encode(&batch))).await;
+        }
     }
 
     fn spawn<F: Future<Output: Send> + Send + 'static>(&self, operation: impl FnOnce(Raft) -> F) {
@@ -217,6 +264,7 @@ impl RaftNode {
         };
         let voters = self.seats(membership);
         let audit = self.log.audit.review(&self.cx, &voters)?;
+        let content = self.content(now)?;
         let applied = self.machine.applied();
         Ok(CopyInfo {
             identity: self.identity.clone(),
@@ -228,7 +276,9 @@ impl RaftNode {
             target_voters: Some(applied.state.target_voters)
                 .filter(|n| *n > 0)
                 .unwrap_or(config.voters),
-            bytes: applied.state.used_bytes(),
+            bytes: content.bytes,
+            is_written: content.is_written,
+            suspended_by: applied.state.lineage.suspended_by(&self.identity),
             quota: config.quota,
             leading,
             audit,
@@ -381,7 +431,7 @@ impl RaftNode {
             let can_join = match &info.holding {
                 Holding::Nothing { .. } => true,
                 Holding::Standby(identity) | Holding::Copy(CopyInfo { identity, .. }) => {
-                    *identity == self.identity
+                    identity.id == self.identity.id
                 }
                 Holding::Failed(_) => false,
             };

@@ -75,7 +75,7 @@ impl Transfers {
         now: Time,
     ) -> Result<Response, Refusal> {
         let (mut encoder, end) = match self.take(member, index) {
-            _ if index == 0 || index == u64::MAX => {
+            _ if index == 0 => {
                 let snapshot = source()?;
                 let end = Response::Done(snapshot.identity.id, snapshot.state.bytes());
                 (Encoder::new(snapshot), end)
@@ -83,7 +83,7 @@ impl Transfers {
             Some(Direction::Download(encoder, end)) => (encoder, end),
             _ => return Err(Refusal::Interrupted),
         };
-        let Some(chunk) = encoder.next().filter(|_| index != u64::MAX) else { return Ok(end) };
+        let Some(chunk) = encoder.next() else { return Ok(end) };
         self.keep(member, index, Direction::Download(encoder, end), now);
         Ok(Response::Chunk(chunk))
     }

@@ -67,6 +67,10 @@ impl Locks {
         self.granting
     }
 
+    pub(super) fn has_holders(&self) -> bool {
+        !self.tokens.is_empty()
+    }
+
     pub(crate) fn enable_grants(&mut self) {
         self.granting = true;
     }

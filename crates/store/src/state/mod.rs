@@ -6,6 +6,7 @@
 mod expiry;
 mod hash;
 mod history;
+mod lineage;
 mod locks;
 mod map_history;
 mod maps;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use self::expiry::Slice;
 pub(crate) use self::hash::StateHash;
 pub(crate) use self::history::History;
+pub(crate) use self::lineage::Lineage;
 use self::locks::Locks;
 use self::maps::Maps;
 pub(crate) use self::maps::{Entries, Expiry, page};
@@ -34,11 +36,12 @@ pub(crate) use self::pages::LISTING_PAGE_BYTES;
 use self::quota::{ENTRY_OVERHEAD, Quota};
 pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot, SnapshotError};
 use self::writes::Writer;
-use crate::MAX_VOTERS;
 use crate::api::{
     Acquire, Change, CounterAction, Execute, LockKind, LockName, LockStatus, MapAction, Outcome,
     Rejection,
 };
+use crate::message::Identity;
+use crate::{MAX_VOTERS, StoreId};
 
 /// The log time at which a session was opened.
 pub(crate) type SessionId = u64;
@@ -77,6 +80,10 @@ pub(crate) enum Command {
     /// A *legacy* batch, from the log of an earlier version, lacks it. To have its original results, it
     /// expires everything at once, and counts only entries and counters against the quota.
     Sweep,
+    /// Ends the store in favour of this successor, unless it has been [written](Lineage::is_written).
+    Yield(Identity),
+    /// Stops serving clients, because this store, which continues the origin, serves them.
+    Suspend(StoreId),
 }
 
 /// An operation of a client.
@@ -145,6 +152,9 @@ pub(crate) struct State {
     /// The closed sessions that may still have entries or locks.
     #[serde(skip)]
     closed: BTreeSet<SessionId>,
+    /// A snapshot encodes this separately too.
+    #[serde(skip)]
+    pub(crate) lineage: Lineage,
 }
 
 impl Operation {
@@ -178,6 +188,8 @@ impl State {
             self.maps.end_session(session, self.time, &mut slice, &mut Vec::new());
         }
         self.locks = Locks::default();
+        self.lineage.is_written = true;
+        self.lineage.yielded_to = None;
         self.counters.iter_mut_cow().for_each(|(_, counter)| counter.is_suspect = true);
         self.missing_counters = MissingCounters::all_suspect();
     }
@@ -192,6 +204,9 @@ impl State {
         let quota = Quota { bytes: batch.quota, is_legacy };
         let slice = if is_legacy { Slice::UNLIMITED } else { Slice::LIMITED };
         for command in &batch.commands {
+            if self.lineage.yielded_to.is_some() {
+                return;
+            }
             self.time = self.time.saturating_add(1).max(batch.time);
             if is_legacy {
                 self.sweep(slice, effects);
@@ -208,12 +223,15 @@ impl State {
                 Command::Close(session) => self.close(session, slice, effects),
                 Command::Sweep => self.sweep(slice, effects),
                 Command::EnableGrants => self.locks.enable_grants(),
+                Command::Yield(ref successor) => self.lineage.yield_unless_written(successor),
+                Command::Suspend(origin) => self.lineage.met_origin = Some(origin),
                 Command::InitVoters(voters) if self.target_voters == 0 => {
                     self.target_voters = voters;
                 }
                 Command::InitVoters(_) | Command::Tick => {}
             }
             self.locks.grant(&mut self.time, effects);
+            self.lineage.is_written |= self.locks.has_holders();
         }
     }
 
@@ -253,6 +271,9 @@ impl State {
             Some(result) => result.clone(),
             None => self.execute((owner, id), op, quota, effects),
         };
+        if result.is_ok() {
+            self.lineage.note(op);
+        }
         // A page is large, and can safely be read again.
         if !op.is_listing()
             && let Some(session) = self.sessions.get_mut(&owner)

@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{Counter, Counters, Maps, MissingCounters, State, page};
+use super::{Counter, Counters, Lineage, Maps, MissingCounters, State, page};
 use crate::api::Record;
 use crate::message::{Identity, decode, encode};
 
@@ -37,6 +37,7 @@ enum Part {
     MissingCounters(MissingCounters),
     /// Version 1 has the counters in the head.
     Counters(Vec<(String, Counter)>),
+    Lineage(Lineage),
 }
 
 /// Yields the chunks of a snapshot's encoding.
@@ -65,11 +66,13 @@ impl Encoder {
         let maps = std::mem::take(&mut state.maps);
         let position = Position::Counters(String::new());
         let mut encoder = Self { buffer: MAGIC.into(), counters, maps, position, parts: 0 };
+        let lineage = std::mem::take(&mut state.lineage);
         let missing_counters = std::mem::take(&mut state.missing_counters);
         encoder.append(&Part::Head(identity, state));
         if missing_counters != MissingCounters::default() {
             encoder.append(&Part::MissingCounters(missing_counters));
         }
+        encoder.append(&Part::Lineage(lineage));
         encoder
     }
 
@@ -201,7 +204,9 @@ impl Decoder {
     /// Returns the next phase, or `None` if `part` is out of place.
     fn add(&mut self, part: Part) -> Option<Phase> {
         match (std::mem::take(&mut self.phase), part) {
-            (Phase::Head, Part::Head(identity, state)) => {
+            (Phase::Head, Part::Head(identity, mut state)) => {
+                // Without a lineage, nothing shows that the store may be given up.
+                state.lineage.is_written = true;
                 Some(Phase::Entries(Snapshot { identity, state }))
             }
             (Phase::Entries(mut snapshot), Part::Counters(counters)) => {
@@ -218,6 +223,10 @@ impl Decoder {
             }
             (Phase::Entries(mut snapshot), Part::MissingCounters(missing)) => {
                 snapshot.state.missing_counters = missing;
+                Some(Phase::Entries(snapshot))
+            }
+            (Phase::Entries(mut snapshot), Part::Lineage(lineage)) => {
+                snapshot.state.lineage = lineage;
                 Some(Phase::Entries(snapshot))
             }
             (Phase::Entries(mut snapshot), Part::End(parts)) if parts == self.parts => {

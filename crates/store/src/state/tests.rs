@@ -31,6 +31,28 @@ fn repeated_request_is_applied_once() {
     assert_eq!(results, [1, 2, 1, 3].map(|value| Ok(Outcome::Counter(value))));
 }
 
+fn apply(state: &mut State, commands: Vec<Command>) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    state.apply(&Batch { term: 1, time: 1, quota: u64::MAX, commands }, &mut effects);
+    effects
+}
+
+#[test]
+fn only_the_first_of_a_write_and_a_yield_takes_effect() {
+    let mut empty = State::default();
+    let session = empty.open(Uuid::new(1, 1), Duration::from_secs(1));
+    let set = Execute::Counter { name: "c".into(), initial: 0, action: CounterAction::Set(1) };
+    let write = Command::Request { session, id: 1, floor: 0, op: Operation::Execute(set) };
+    let successor = Identity::new(StoreId { created: 1, nonce: 2 }, &[]);
+
+    let mut written = empty.clone();
+    let effects = apply(&mut written, vec![write.clone(), Command::Yield(successor.clone())]);
+    assert_eq!((effects.len(), written.lineage.yielded_to), (1, None));
+
+    let effects = apply(&mut empty, vec![Command::Yield(successor.clone()), write]);
+    assert_eq!((effects.len(), empty.lineage.yielded_to), (0, Some(successor)));
+}
+
 /// Returns a consistent state in which request 1 holds a lock and request 2 waits for it.
 fn contended_lock() -> (State, SessionId) {
     let mut state = State::default();

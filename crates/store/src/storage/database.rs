@@ -361,6 +361,7 @@ impl Database {
                         write_backup(directory, "retired", snapshot)?;
                     }
                 }
+                Write::Meta(meta) => set(META, &encode_record(meta))?,
                 Write::Close | Write::Probe => {}
             }
         }

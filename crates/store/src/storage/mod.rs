@@ -73,6 +73,8 @@ pub(crate) enum Write {
     Close,
     /// Changes nothing, but makes the disk write and sync.
     Probe,
+    /// Sets the identity, and keeps everything else.
+    Meta(Meta),
 }
 
 type Job = (Vec<Write>, oneshot::Sender<()>);

@@ -150,7 +150,7 @@ impl Leaders {
         });
         let leader = match (availability, reported) {
             (None, _) => return Poll::Ready(None),
-            (Some(Availability::NoQuorum | Availability::Founding), _) => {
+            (Some(Availability::NoQuorum | Availability::Founding | Availability::Conflict), _) => {
                 // The leader is reported again on the next connection.
                 *self.reported.borrow() = None;
                 None

@@ -32,7 +32,7 @@ pub enum CoordinationErrorKind {
     #[error("the channel is closed")]
     Closed,
     /// The timeout expired while this member reached no leader, or before a request for a lock was
-    /// answered. The status names the missing voters.
+    /// answered. The status names the missing voters, or the stores that are in conflict.
     #[error("timed out; {0}")]
     Unavailable(Box<StoreStatus>),
     /// The timeout expired after the operation was sent. It may still be applied.
@@ -163,6 +163,12 @@ readable_debug!(CoordinationError);
 impl Diagnose for CoordinationError {
     fn code(&self) -> &'static str {
         use CoordinationErrorKind as Kind;
+        if let Kind::Unavailable(status) = &self.kind
+            && status.availability != Availability::Available
+            && !status.conflict.is_empty()
+        {
+            return "RG0940";
+        }
         match self.kind {
             Kind::NoStore => "RG0920",
             Kind::Closed => "RG0411",

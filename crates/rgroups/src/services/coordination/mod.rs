@@ -3,6 +3,7 @@
 
 mod backup;
 mod campaign;
+mod conflict;
 mod counter;
 mod election;
 mod error;
@@ -24,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rgroups_core::types::capabilities;
+pub use rgroups_store::{ConflictingStore, ParseStoreIdError, Role as StoreRole, StoreId};
 use rgroups_store::{Execute, Outcome};
-pub use rgroups_store::{Role as StoreRole, StoreId};
 
 pub use self::backup::StoreBackup;
 pub use self::campaign::{Campaign, JobFailure};

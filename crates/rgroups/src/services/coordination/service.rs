@@ -29,6 +29,10 @@ use crate::{Address, Availability, ConnectError, MemberReport, NotReady};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for an operator's tool, which must also work on a store that elects no leader.
 const TOOL_JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a conflict may last before a warning. A store that was never written yields sooner.
+const CONFLICT_GRACE: Duration = Duration::from_secs(2);
+/// The interval of the warnings about a lasting conflict.
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum interval of warnings about malformed datagrams.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -63,6 +67,8 @@ pub(super) struct State {
     guards: BTreeMap<Hold, Arc<Watch<Option<LockLoss>>>>,
     voter_warnings: VoterWarnings,
     next_warning: Time,
+    /// When the current conflict is reported next.
+    conflict_due: Option<Time>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -173,7 +179,7 @@ impl StoreService {
         let is_decided = |state: &mut State| {
             let is_blocked = matches!(
                 state.status.availability,
-                Availability::Founding | Availability::NoQuorum
+                Availability::Founding | Availability::NoQuorum | Availability::Conflict
             );
             let is_broken = state.status.storage_fault().is_some();
             (state.is_closed() || state.status.is_ready || is_blocked || is_broken).then_some(())
@@ -232,6 +238,18 @@ impl StoreHost {
             }
             Availability::Founding => log!(info, shared; "{status}"),
             _ => log!(debug, shared; "{status}"),
+        }
+    }
+
+    /// Warns periodically about a lasting conflict between stores.
+    fn check_conflict(&self) {
+        let mut state = self.state.borrow();
+        let now = self.shared.clock.now();
+        if state.status.conflict.is_empty() {
+            state.conflict_due = None;
+        } else if *state.conflict_due.get_or_insert(now + CONFLICT_GRACE) <= now {
+            state.conflict_due = Some(now + CONFLICT_INTERVAL);
+            log!(warn, self.shared, code = "RG0940"; "{}", state.status);
         }
     }
 
@@ -296,7 +314,10 @@ impl store::Host for StoreHost {
                 Err(reason) => state.phase = Phase::Failed(reason),
             }),
             Notice::Status(status) => self.set_status(StoreStatus::from_store(status)),
-            Notice::Tick => self.check_voters(),
+            Notice::Tick => {
+                self.check_voters();
+                self.check_conflict();
+            }
             Notice::Lease(until) => self.lease.store((Time::ZERO + until).0, Ordering::Release),
             Notice::LockLost(hold, why) => {
                 let guard = self.state.borrow().guards.remove(&hold);
@@ -377,6 +398,7 @@ impl Service for StoreService {
             is_voter: status.role == StoreRole::Voter,
             is_leader: status.leader == Some(shared.local),
             state_losses: status.state_losses,
+            has_conflict: !status.conflict.is_empty(),
             bytes: metrics.bytes,
             quota: metrics.quota,
             term: metrics.term,
@@ -392,7 +414,9 @@ impl Service for StoreService {
         report.not_ready.extend(match status.availability {
             _ if self.host.state.borrow().phase == Phase::Stopped => Some(NotReady::NoQuorum),
             _ if status.is_ready => None,
-            Availability::NoQuorum | Availability::Founding => Some(NotReady::NoQuorum),
+            Availability::NoQuorum | Availability::Founding | Availability::Conflict => {
+                Some(NotReady::NoQuorum)
+            }
             _ if status.storage_fault().is_some() => None,
             Availability::Synchronizing | Availability::Available => Some(NotReady::AwaitingState),
         });

@@ -10,7 +10,7 @@ use rgroups_store::{Config, Founders, Medium, ReplicaConfig};
 use super::service::StoreService;
 use crate::channel::{Extension, Owner, Wait};
 use crate::driver::shared::Shared;
-use crate::{ChannelBuilder, ConnectError};
+use crate::{ChannelBuilder, ConnectError, StoreId};
 
 /// The store settings of a member that uses the store.
 #[derive(Clone, Debug, Default)]
@@ -108,6 +108,18 @@ impl ChannelBuilder {
     /// the restart of all members. Each replica needs its own directory, which must never be copied.
     pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
         self.with_replica(|replica| replica.medium = Medium::Directory(path.into()))
+    }
+
+    /// Pins this member to the store `id` and its successors. Default: the member uses the store that
+    /// it finds.
+    ///
+    /// A pinned replica never founds a store, so a deployment that starts without its data directories
+    /// stays unavailable instead of serving an empty store. Its join fails if its directory holds a
+    /// copy of another store. In a [conflict](crate::StoreStatus::conflict), the pin selects the store
+    /// that a client uses. Take `id` from [`StoreStatus::id`](crate::StoreStatus::id), or parse the
+    /// one that `rgroups store status` prints. Implies [`Self::store_client`].
+    pub fn store_id(self, id: StoreId) -> Self {
+        self.with_store(|store| store.config.pin = Some(id))
     }
 
     /// Sets how many empty replicas must agree to found the store. Default: the number of voters.

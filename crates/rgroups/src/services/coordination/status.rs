@@ -9,7 +9,10 @@ use std::time::Duration;
 use rgroups_store::{self as store, AdminError, CopyReport, DEFAULT_TIMEOUT, Execute, MAX_VOTERS};
 
 use super::service::StoreService;
-use super::{CoordinationError, CoordinationErrorKind as Kind, StoreId, StoreRole};
+use super::{
+    ConflictingStore, CoordinationError, CoordinationErrorKind as Kind, StoreId, StoreRole,
+    conflict,
+};
 use crate::codec::printable;
 use crate::types::names::Named;
 use crate::watch::{Listener, stream};
@@ -55,6 +58,9 @@ pub struct StoreStatus {
     /// Whether the store is available and this member, if it is needed as a voter, has copied it. A
     /// replica whose storage has failed or stalled is not ready.
     pub is_ready: bool,
+    /// The stores of a conflict, including this member's, ordered by id. Empty unless this member
+    /// knows of several stores; see [`Channel::resolve_store_conflict`].
+    pub conflict: Vec<ConflictingStore>,
 }
 
 /// A voter of the store.
@@ -101,6 +107,7 @@ impl StoreStatus {
             store::Availability::Founding => Availability::Founding,
             store::Availability::NoQuorum => Availability::NoQuorum,
             store::Availability::Available => Availability::Available,
+            store::Availability::Conflict => Availability::Conflict,
         };
         let voter = |voter: store::Voter| Voter {
             name: voter.name,
@@ -126,6 +133,7 @@ impl StoreStatus {
             is_storage_stalled: status.is_storage_stalled,
             role: status.role,
             session: status.session,
+            conflict: status.conflict,
             state_losses: status.state_losses,
             is_ready: status.is_settled && availability == Availability::Available,
         }
@@ -174,6 +182,10 @@ impl StoreStatus {
         let (reachable, missing) = (self.names(true), self.names(false));
         let (count, target) = (self.reachable_voters(), self.target_voters);
         match self.availability {
+            Availability::Conflict if self.id.is_none() => f.write_str("no store is selected"),
+            Availability::Conflict => f.write_str(
+                "the store is suspended, because it was restored from a backup and has met the original",
+            ),
             Availability::Founding => write!(
                 f,
                 "the store is not founded yet: {} of {target} founders are present ({}); start the \
@@ -206,6 +218,10 @@ impl StoreStatus {
                 if !self.failed_replicas.is_empty() || !self.stalled_replicas.is_empty() {
                     f.write_str("; a voter resumes by itself once its disk works")?;
                 }
+                if !self.conflict.is_empty() {
+                    // A recovery would make a second store serve.
+                    return Ok(());
+                }
                 f.write_str(
                     "; restart the missing voters or repair the network, or run `rgroups store \
                      recover` if their data is lost for good",
@@ -236,6 +252,10 @@ impl StoreStatus {
 impl fmt::Display for StoreStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.fmt_availability(f)?;
+        if !self.conflict.is_empty() {
+            f.write_str("; ")?;
+            conflict::describe(self, f)?;
+        }
         if !self.corrupt_replicas.is_empty() {
             let names = printable(&self.corrupt_replicas.join(", "));
             write!(f, "; the copy of {names} is corrupt, and must be replaced (RG0960)")?;
@@ -289,13 +309,16 @@ fn admin_result(
         Err(AdminError::NoReplica) => return Err(Kind::Unavailable(Box::new(service.status()))),
         Err(AdminError::HasMajority) => "a majority of its voters is reachable".to_owned(),
         Err(AdminError::NotEmpty(id)) => {
-            format!("the store {id} has data, which only the option `replace` discards")
+            format!("the store {id} has been written to, so only the option `replace` discards it")
         }
         Err(AdminError::NoCopy(id)) => format!(
             "no copy of the store {id} is reachable (missing voters: {}); restart them, or discard \
              their data with `rgroups store restore --replace` or `recover --allow-empty`",
             service.status().names(false)
         ),
+        Err(AdminError::NothingToKeep(id)) => {
+            format!("the store to keep, {id}, has no reachable copy or has been replaced")
+        }
         Err(AdminError::Replica(member, why)) => {
             format!("replica {}: {}", Named(Address(member)), printable(&why))
         }
@@ -339,7 +362,7 @@ impl Channel {
         result.map(drop).map_err(|kind| kind.during(format!("set the number of voters to {count}")))
     }
 
-    async fn administer(
+    pub(super) async fn administer(
         &self,
         verb: &str,
         command: impl AsyncFnOnce(&store::Store) -> Result<CopyReport, AdminError>,
@@ -405,12 +428,16 @@ impl Channel {
     /// Starts a new store with the content of a backup. It replaces the current one, whose replicas
     /// keep their copies as [retired](Channel::backup_retired_store). One running replica suffices.
     ///
+    /// Without `replace`, the new store never replaces the one that the backup was taken from: if it
+    /// finds that one serving, it is [suspended](Availability::Conflict). With `replace`, it succeeds
+    /// the current store, and if that is absent or was never written, also the backup's.
+    ///
     /// All members count a state loss and lose their locks. Fencing tokens continue to increase, and the
     /// counters must be [set](super::Counter#state-loss) before they count again.
     ///
     /// # Errors
     /// Fails with [`Refused`](Kind::Refused) if the backup is damaged or exceeds the quota, or if
-    /// `replace` is `false` and the store has data or no reachable copy. Fails with
+    /// `replace` is `false` and the store has been written or has no leader. Fails with
     /// [`Unavailable`](Kind::Unavailable) if no replica is reachable.
     ///
     /// # Cancel safety

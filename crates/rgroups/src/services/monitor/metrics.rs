@@ -165,6 +165,11 @@ fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result
     let Some(store) = report.store else { return Ok(()) };
     let is_available = store.availability == Availability::Available;
     scrape.gauge("store_available", "1 if this member can use the store.", is_available)?;
+    scrape.gauge(
+        "store_conflict",
+        "1 if this member knows of several stores.",
+        store.has_conflict,
+    )?;
     scrape.gauge("store_voters", "Voters of the store.", store.voters)?;
     scrape.gauge("store_reachable_voters", "Voters that can sync.", store.reachable_voters)?;
     scrape.gauge("store_target_voters", "Voters that the store keeps.", store.target_voters)?;

@@ -6,6 +6,7 @@ mod directories;
 mod faults;
 mod founding;
 mod health;
+mod lineage;
 mod listings;
 mod lost_counters;
 mod many_objects;

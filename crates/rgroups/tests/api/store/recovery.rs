@@ -4,14 +4,14 @@ use super::*;
 use crate::simulated::{failure, is_available, secs, simulate};
 use rgroups::{CoordinationError, CoordinationErrorKind, StoreCopy, StoreId};
 
-async fn backup(channel: &Channel) -> Vec<u8> {
+pub(super) async fn backup(channel: &Channel) -> Vec<u8> {
     let mut bytes = Vec::new();
     channel.backup_store(&mut bytes).await.expect("the backup succeeds");
     bytes
 }
 
 #[track_caller]
-fn assert_refused(result: Result<StoreCopy, CoordinationError>) {
+pub(super) fn assert_refused(result: Result<StoreCopy, CoordinationError>) {
     let kind = failure(result);
     assert!(matches!(kind, CoordinationErrorKind::Refused(_)), "{kind}");
 }
@@ -263,20 +263,28 @@ fn automatic_recovery_waits_for_its_timeout() {
     });
 }
 
-/// Founds a store of three voters, and then a store of one voter behind a partition. Key 1 has the
+/// Founds a store of three voters, and then one of a single voter behind a partition. Key 1 has the
 /// value 1 in the earlier store, and 2 in the later one.
-async fn two_stores(net: &TestNet) -> ([Node; 3], Node) {
-    let earlier: [Node; 3] = replicas(net, durable).await;
+pub(super) async fn two_stores(
+    net: &TestNet,
+    earlier: Settings,
+    later: Settings,
+) -> ([Node; 3], Node) {
+    let earlier: [Node; 3] = replicas(net, earlier).await;
     write(&earlier[0], 1, 1).await;
     let host = net.host("later");
     net.partition([&host], earlier.iter().map(|node| &node.host));
-    let later = Node { channel: join(durable(host.builder()).voters(1)).await, host };
+    let later = Node { channel: join(later(host.builder()).voters(1)).await, host };
     write(&later, 1, 2).await;
     (earlier, later)
 }
 
 /// Returns the value of key 1 in the copy that `loser` has retired. Replaces the current store.
-async fn retired_value(operator: &Channel, loser: &Channel, id: Option<StoreId>) -> Option<u32> {
+pub(super) async fn retired_value(
+    operator: &Channel,
+    loser: &Channel,
+    id: Option<StoreId>,
+) -> Option<u32> {
     let mut bytes = Vec::new();
     let copy = operator.backup_retired_store(loser.address(), &mut bytes).await.expect("retired");
     assert_eq!((Some(copy.id), copy.member), (id, loser.address()));
@@ -286,9 +294,9 @@ async fn retired_value(operator: &Channel, loser: &Channel, id: Option<StoreId>)
 }
 
 #[test]
-fn later_of_two_stores_retires_and_keeps_its_data() {
+fn later_of_two_stores_in_memory_retires_and_keeps_its_data() {
     simulate(async |net| {
-        let ([a, b, _c], later) = two_stores(&net).await;
+        let ([a, b, _c], later) = two_stores(&net, volatile, volatile).await;
         let (winner, loser) = (status(&a).id, status(&later).id);
         assert!(winner < loser);
         let load = Load::start(&b);
@@ -303,9 +311,9 @@ fn later_of_two_stores_retires_and_keeps_its_data() {
 }
 
 #[test]
-fn earlier_of_two_stores_retires_if_only_the_later_has_a_majority() {
+fn earlier_of_two_stores_in_memory_retires_if_only_the_later_has_a_majority() {
     simulate(async |net| {
-        let ([a, b, c], later) = two_stores(&net).await;
+        let ([a, b, c], later) = two_stores(&net, volatile, volatile).await;
         let (loser, winner) = (status(&a).id, status(&later).id);
         b.host.crash();
         c.host.crash();
