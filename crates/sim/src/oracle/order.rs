@@ -64,7 +64,7 @@ pub fn check(h: &History) -> Vec<Violation> {
     found
 }
 
-/// If `leaver` left cleanly as the sequencer, compares its last view with what the other members
+/// If `leaver` left as the sequencer, compares its last view with what the other members
 /// delivered from that view on. Its successor may have ordered the same messages again.
 fn difference_after_leave(
     h: &History,
@@ -73,22 +73,22 @@ fn difference_after_leave(
     incarnations: &[(Incarnation, Vec<ViewPeriod>)],
 ) -> Option<Violation> {
     let last = of_leaver.last()?;
-    if last.sequencer != h.id(leaver) || !has_left_cleanly(h, leaver) {
+    if last.sequencer != h.id(leaver) || !capabilities::is_rgroups(last.sequencer) {
         return None;
     }
+    let events = || h.entries_of(leaver).map(|(_, entry)| &entry.event);
+    let is_confirmed = events().find_map(|event| match event {
+        EventKind::Left { confirmed } => Some(*confirmed),
+        _ => None,
+    })?;
+    let has_given_up = events().any(|event| matches!(event, EventKind::Undelivered(_)));
+    let exemption = (has_given_up || !is_confirmed).then_some(Exemption::IncompleteClose);
     incarnations.iter().filter(|(other, _)| *other != leaver).find_map(|(other, periods)| {
         let start = periods.iter().position(|period| period.view == last.view)?;
-        tally::checked(Invariant::TotalOrder, 1);
-        difference(h, leaver, &last.delivered, *other, &all(&periods[start..]))
+        let found = difference(h, leaver, &last.delivered, *other, &all(&periods[start..]));
+        let is_violation = tally::violates(Invariant::TotalOrder, found.is_none(), exemption);
+        found.filter(|_| is_violation)
     })
-}
-
-/// Returns whether `member` is an rgroups member whose close succeeded.
-fn has_left_cleanly(h: &History, member: Incarnation) -> bool {
-    let events = || h.entries_of(member).map(|(_, entry)| &entry.event);
-    capabilities::is_rgroups(h.id(member))
-        && events().any(|event| matches!(event, EventKind::Left { confirmed: true }))
-        && !events().any(|event| matches!(event, EventKind::Undelivered(_)))
 }
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
@@ -285,22 +285,6 @@ mod tests {
             }
             deliver(&mut h, B, tail);
             assert_eq!(check(&h).is_empty(), warned.len() == 2, "{warned:?}");
-        }
-    }
-
-    #[test]
-    fn sequencer_that_left_cleanly_is_compared_with_later_views() {
-        for is_reported in [false, true] {
-            let mut h = three_members_in_one_view();
-            let (m1, m2) = (send(&mut h, B, None), send(&mut h, C, None));
-            [m2, m1].into_iter().for_each(|m| deliver(&mut h, A, m));
-            if is_reported {
-                push(&mut h, A, EventKind::Undelivered(vec![id(B)]));
-            }
-            push(&mut h, A, EventKind::Left { confirmed: true });
-            install(&mut h, B, 4, B, &[B, C]);
-            [m1, m2].into_iter().for_each(|m| deliver(&mut h, B, m));
-            assert_eq!(check(&h).is_empty(), is_reported);
         }
     }
 

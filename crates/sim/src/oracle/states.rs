@@ -387,7 +387,7 @@ fn divergence_exemption(
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::{
-        A, B, deliver, id, names, phase, push, push_at, send, three_members_in_one_view,
+        A, B, C, deliver, id, names, phase, push, push_at, send, three_members_in_one_view,
     };
     use super::*;
     use rgroups_core::Time;
@@ -399,6 +399,20 @@ mod tests {
         assert_eq!(check(&h, false), []);
         push(&mut h, B, EventKind::StateUnread { bytes: 101, window: 100 });
         assert_eq!(names(&check(&h, false)), [Invariant::StateWindow]);
+    }
+
+    #[test]
+    fn report_without_repair_explains_only_losses_of_the_named_sender_or_sequencer() {
+        let explains = |named, sender, ordered| {
+            let mut h = three_members_in_one_view();
+            h.incarnations[C.0].id = capabilities::tagged(3 << 32, 7, 0);
+            push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(named)] }));
+            divergence_exemption(&h, C, 0..h.entries.len(), sender, ordered).is_some()
+        };
+        assert!(explains(B, B, false));
+        assert!(explains(A, B, true));
+        assert!(!explains(A, B, false));
+        assert!(!explains(B, A, true));
     }
 
     /// B requests the state of A, which has delivered one message, and receives `state`. Then

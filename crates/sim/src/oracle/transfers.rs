@@ -203,6 +203,7 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
     // For each history entry, the index of the entry that it will directly follow.
     let mut target_indices: Vec<usize> = (0..h.entries.len()).collect();
     let mut known: VecMap<ViewId, &Arc<View>> = VecMap::new();
+    let mut seen_by_applications = BTreeSet::new();
     let mut installed: BTreeMap<(Incarnation, ViewId), usize> = BTreeMap::new();
     let mut multicasts: VecMap<Incarnation, Vec<usize>> = VecMap::new();
     for (i, f) in h.entries.iter().enumerate() {
@@ -217,6 +218,7 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
             }
             EventKind::View(view) => {
                 known.insert(view.id, view);
+                seen_by_applications.insert(view.id);
                 let before = multicasts.remove(&incarnation).unwrap_or_default();
                 let Some(at) = installed.remove(&(incarnation, view.id)) else { continue };
                 before.into_iter().chain([i]).for_each(|n| target_indices[n] = n.min(at));
@@ -233,8 +235,7 @@ pub(super) fn in_stack_order(h: &History, views: ViewFilter) -> Cow<'_, History>
     for ((incarnation, id), at) in installed.into_iter().filter(|_| views == ViewFilter::Installed)
     {
         let Some(view) = known.get(&id) else { continue };
-        let is_seen = |member| h.views_of(member).iter().any(|(_, seen)| seen.id == id);
-        SimMark::ViewSeenByNoApplication.reach_if(!h.all_incarnations().any(is_seen));
+        SimMark::ViewSeenByNoApplication.reach_if(!seen_by_applications.contains(&id));
         let event = EventKind::View(Arc::clone(view));
         entries.push((
             at,

@@ -23,11 +23,12 @@ pub(super) fn check(run: &Run<'_>) -> Vec<Violation> {
 }
 
 /// Checks that members without tail repair, which promise only the event, raise it for every member
-/// that a view removes. A sole survivor need not.
+/// that a view removes. A sole survivor need not raise it at all.
 pub(super) fn check_unrepaired(run: &Run<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for p in &run.transitions {
-        if p.repairs_tails(run.h) || p.survivors().count() == 1 {
+        let is_silent_sole_survivor = p.survivors().count() == 1 && p.incomplete.is_none();
+        if p.repairs_tails(run.h) || is_silent_sole_survivor {
             continue;
         }
         for removed in p.from.without(&p.to) {

@@ -294,6 +294,23 @@ fn members_without_repair_must_report_exactly_the_removed_members() {
 }
 
 #[test]
+fn sole_survivor_without_repair_reports_all_removed_members_or_none() {
+    for (named, violations) in [(&[][..], 0), (&[B], 1), (&[B, C], 0)] {
+        let mut h = three_members_in_one_view();
+        let survivor = capabilities::tagged(9 << 32, 7, 0);
+        let member = h.add_incarnation(Host(3), "M3".into(), survivor);
+        let all = View::new(4, survivor, [survivor, id(B), id(C)]);
+        push(&mut h, member, EventKind::View(Arc::new(all)));
+        if !named.is_empty() {
+            let of = named.iter().copied().map(id).collect();
+            push(&mut h, member, EventKind::Trace(Trace::FlushIncomplete { of }));
+        }
+        push(&mut h, member, EventKind::View(Arc::new(View::new(5, survivor, [survivor]))));
+        assert_eq!(check(&h).len(), violations, "{named:?}");
+    }
+}
+
+#[test]
 fn discard_is_a_false_alarm_if_the_member_has_all_messages() {
     for has_all in [false, true] {
         let mut h = three_members_in_one_view();

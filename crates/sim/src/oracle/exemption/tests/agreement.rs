@@ -188,3 +188,31 @@ pub(super) fn send_precedes_the_joiners_view(excused: bool) -> Run {
     install_at(&mut h, &[B, C], &view(4, B, &[B, C]));
     Run::new(h, sequencer::check, Invariant::SequencerFailover).with_total_order()
 }
+
+/// The sequencer A ends with the `close` events, and its successor reorders its last two messages.
+fn successor_reorders_after(close: Vec<EventKind>) -> Run {
+    let mut h = three_members_in_one_view();
+    let first = send(&mut h, B, None);
+    let second = send(&mut h, C, None);
+    deliver(&mut h, A, second);
+    deliver(&mut h, A, first);
+    for event in close {
+        push(&mut h, A, event);
+    }
+    install(&mut h, B, 4, B, &[B, C]);
+    deliver(&mut h, B, first);
+    deliver(&mut h, B, second);
+    Run::new(h, |h, _| order::check(h), Invariant::TotalOrder)
+}
+
+pub(super) fn leaving_sequencer_gives_up(excused: bool) -> Run {
+    let mut close = vec![EventKind::Left { confirmed: true }];
+    if excused {
+        close.insert(0, EventKind::Undelivered(vec![id(B)]));
+    }
+    successor_reorders_after(close)
+}
+
+pub(super) fn leave_of_the_sequencer_is_unconfirmed(excused: bool) -> Run {
+    successor_reorders_after(vec![EventKind::Left { confirmed: !excused }])
+}

@@ -24,7 +24,11 @@ fn examples(exemption: Exemption) -> &'static [Example] {
             &[delivery::receiver_is_excluded, agreement::survivor_missed_the_senders_merge]
         }
         Exemption::CrashedSender => &[delivery::sender_crashes],
-        Exemption::IncompleteClose => &[delivery::close_reports_the_loss],
+        Exemption::IncompleteClose => &[
+            delivery::close_reports_the_loss,
+            agreement::leaving_sequencer_gives_up,
+            agreement::leave_of_the_sequencer_is_unconfirmed,
+        ],
         Exemption::UnconfirmedLeave => {
             &[membership::fault_precedes_the_leave, membership::suspect_left_without_confirmation]
         }
