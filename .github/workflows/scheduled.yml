@@ -14,12 +14,12 @@ env:
   RUST_TEST_THREADS: 4
 
 jobs:
-  seeds:
-    name: new seeds (${{ matrix.part }})
+  tests:
+    name: long runs (${{ matrix.part }})
     strategy:
       fail-fast: false
       matrix:
-        part: [swarm, routes, store]
+        part: [slow, servers, seeded-bugs, swarm, routes, store]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
@@ -27,6 +27,8 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}
+      - if: matrix.part == 'servers'
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/long ${{ matrix.part }}
 
   fuzz:
