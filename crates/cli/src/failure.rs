@@ -112,7 +112,7 @@ impl Failure {
     }
 
     /// Prints the failure to standard error and, with `--json`, as an object to standard output.
-    pub(crate) fn report(&self, json: bool) {
+    pub fn report(&self, json: bool) {
         if json {
             let all = self.report.iter().flat_map(ConfigReport::findings);
             let jgrp = self.rg.and_then(rgroups::codes::find).and_then(|c| c.jgrp);

@@ -1,6 +1,6 @@
 //! The workloads that the disturbances consist of.
 
-use super::victim::{Cell, WINDOW};
+use super::victim::{Cell, SMALL_TOPIC, WINDOW};
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use rgroups::rpc::{CallOptions, Method};
@@ -25,6 +25,7 @@ const WATCHES: usize = 10_000;
 /// One member's part in a [disturbance](super::Disturbance). It runs until the member stops.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Load {
+    ReadSmall,
     ReadSteady,
     PublishSteady,
     ReadBulk,
@@ -74,6 +75,9 @@ impl Load {
     ) -> Result<()> {
         let subscribe = |name: &str| channel.topic::<Bytes>(name).subscribe();
         match self {
+            Self::ReadSmall => {
+                tasks.spawn(read(subscribe(SMALL_TOPIC)));
+            }
             Self::ReadSteady => {
                 tasks.spawn(read(subscribe("steady")));
             }

@@ -1,7 +1,7 @@
 //! The application that every member runs, in its own process or on a simulated host.
 
 use super::load::{self, Load, Progress};
-use super::victim::{self, Cell, ECHO, SMALL_TOPIC, Victim};
+use super::victim::{self, Cell, ECHO, Victim};
 use anyhow::{Context, Result};
 use rgroups::{Address, Availability, Channel, ChannelBuilder};
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,6 @@ pub(super) const VOTERS: usize = 3;
 pub(super) enum Instruction {
     /// Waits for the full view and for a store with all its voters. Returns [`Reply::Ready`].
     AwaitReady,
-    /// Subscribes to the topic of [`Victim::Publish`].
-    SubscribeToSmallTopic,
     /// Starts the victims that use the store or talk to `peer`.
     StartVictims {
         peer: Address,
@@ -86,16 +84,10 @@ impl Member {
         let channel = self.channel.clone();
         match instruction {
             Instruction::AwaitReady => return Ok(self.await_ready().await),
-            Instruction::SubscribeToSmallTopic => {
-                let mut subscription = channel.topic::<u32>(SMALL_TOPIC).subscribe();
-                self.loads.spawn(async move {
-                    while subscription.next().await.is_some() {}
-                    Ok(())
-                });
-            }
             Instruction::StartVictims { peer, others_leave_cleanly } => {
                 let guard = channel.lock(channel.name()).lock().await?;
                 self.measure(Victim::Lock, victim::hold_lock(guard));
+                self.measure(Victim::StoreLeader, victim::watch_store_leader(channel.clone()));
                 self.measure(Victim::StoreWrite, victim::write_to_store(channel.clone()));
                 self.measure(Victim::Rpc, victim::call(channel.clone(), peer));
                 self.measure(Victim::Publish, victim::publish(channel, peer, others_leave_cleanly));

@@ -57,7 +57,7 @@ pub(crate) fn main(args: &Args) -> ExitCode {
     match rgroups_cli::block_on(run(args)) {
         Ok(code) => code.into(),
         Err(failure) => {
-            output::note(&format!("error: {}", failure.message()));
+            failure.report(args.json);
             ExitCode::from(2)
         }
     }

@@ -29,7 +29,7 @@ pub(super) struct Row<'a> {
 
 fn width(victim: Victim) -> usize {
     match victim {
-        Victim::Lock | Victim::Membership | Victim::Goodput => 11,
+        Victim::Lock | Victim::StoreLeader | Victim::Membership | Victim::Goodput => 12,
         Victim::StoreWrite | Victim::Rpc | Victim::Publish => 29,
     }
 }

@@ -98,9 +98,7 @@ async fn start_victims(
     disturbance: Disturbance,
 ) -> Result<()> {
     let Roles { leader, client, .. } = *roles;
-    for member in [leader, client] {
-        instruct(cluster, member, Instruction::SubscribeToSmallTopic).await?;
-    }
+    start_load(cluster, &[leader, client], Load::ReadSmall).await?;
     // Without any traffic, a slow member would have nothing to delay.
     start_load(cluster, &[client], Load::ReadSteady).await?;
     start_load(cluster, &[leader], Load::PublishSteady).await?;

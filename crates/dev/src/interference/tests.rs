@@ -122,3 +122,16 @@ fn membership_fails_when_a_healthy_member_is_excluded() {
         assert_eq!(victim::watch_views(b, healthy).await.failures, 1);
     });
 }
+
+#[test]
+fn store_leader_cell_fails_when_the_leader_is_lost() {
+    TestNet::run(1, async |net| {
+        let [host_a, host_b] = net.hosts(["A", "B"]);
+        let _voter = host_a.builder().voters(1).join("test").await.unwrap();
+        let client = host_b.builder().store_client().join("test").await.unwrap();
+        client.counter("counter").increment().await.unwrap();
+        assert!(victim::watch_store_leader(client.clone()).await.passes());
+        host_a.crash();
+        assert_eq!(victim::watch_store_leader(client).await.failures, 1);
+    });
+}

@@ -1,6 +1,7 @@
 //! The columns of the matrix: small operations that a disturbance should not affect.
 
 use anyhow::{Result, anyhow, ensure};
+use bytes::Bytes;
 use rgroups::rpc::Method;
 use rgroups::{Address, Channel, LockGuard};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,7 @@ pub(super) const SMALL_TOPIC: &str = "small";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Victim {
     Lock,
+    StoreLeader,
     StoreWrite,
     Rpc,
     Publish,
@@ -37,12 +39,20 @@ pub(super) enum Victim {
 }
 
 impl Victim {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Lock, Self::StoreWrite, Self::Rpc, Self::Publish, Self::Membership, Self::Goodput];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Lock,
+        Self::StoreLeader,
+        Self::StoreWrite,
+        Self::Rpc,
+        Self::Publish,
+        Self::Membership,
+        Self::Goodput,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Lock => "lock",
+            Self::StoreLeader => "store-leader",
             Self::StoreWrite => "store-write",
             Self::Rpc => "rpc",
             Self::Publish => "publish",
@@ -93,6 +103,20 @@ pub(super) async fn hold_lock(guard: LockGuard) -> Cell {
     }
 }
 
+/// Checks once per period that the store still has its first leader.
+pub(super) async fn watch_store_leader(channel: Channel) -> Cell {
+    let leader = || channel.store_status().and_then(|status| status.leader);
+    let first = leader();
+    let end = Instant::now() + WINDOW;
+    let mut ticks = interval(PERIOD);
+    while ticks.tick().await < end {
+        if first.is_none() || leader() != first {
+            return Cell::of(Err(anyhow!("{} lost the store leader", channel.name())));
+        }
+    }
+    Cell::of(Ok(()))
+}
+
 pub(super) async fn write_to_store(channel: Channel) -> Cell {
     repeat(channel, WRITE_WINDOW, |channel, number| async move {
         channel.map("writes").put(channel.name().to_owned(), number).await?;
@@ -113,7 +137,8 @@ pub(super) async fn call(channel: Channel, peer: Address) -> Cell {
 /// Publishes to `peer`. An outcome may list other members in `left` only if they `leave_cleanly`.
 pub(super) async fn publish(channel: Channel, peer: Address, leave_cleanly: bool) -> Cell {
     repeat(channel, WINDOW, move |channel, number| async move {
-        let outcome = channel.topic(SMALL_TOPIC).publish_and_wait(&number).await?;
+        let payload = Bytes::copy_from_slice(&number.to_be_bytes());
+        let outcome = channel.topic(SMALL_TOPIC).publish_and_wait(&payload).await?;
         let outcome =
             if leave_cleanly { outcome.require_survivors()? } else { outcome.require_all()? };
         ensure!(outcome.acknowledged.contains(&peer), "the subscriber did not acknowledge");
