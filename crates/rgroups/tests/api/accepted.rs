@@ -4,6 +4,7 @@
 use crate::common;
 
 use common::{Kind, Member, cluster, config, next, numbered};
+use rgroups::security::ClusterKey;
 use rgroups::{
     AckOptions, Channel, CloseError, Config, Event, Flags, Message, ObjectValue, SendError,
     block_on,
@@ -76,6 +77,53 @@ fn close_names_members_missing_the_last_message() {
     block_on(members[0].ch.send(Message::multicast("last"))).expect("accepted");
     let closed = block_on(members[0].ch.clone().close());
     assert_eq!(closed, Err(CloseError::Undelivered { blocked_on: "B".into() }));
+}
+
+#[test]
+fn sequencer_that_leaves_under_load_delivers_a_prefix_of_the_survivors_order() {
+    const PER_SENDER: u32 = 500;
+    let keyed = config(Kind::Tcp).with_cluster_key(ClusterKey::from_bytes([7; 32]));
+    let mut members = cluster(&keyed.with_total_order().expect("valid"), 3);
+    let orders: Vec<Vec<_>> = std::thread::scope(|scope| {
+        let mut readers = Vec::new();
+        for (index, Member { ch, events }) in (0..).zip(&mut members) {
+            let ch = &*ch;
+            let is_sequencer = index == 0;
+            if !is_sequencer {
+                scope.spawn(move || {
+                    for n in 0..PER_SENDER {
+                        let payload = numbered(index * PER_SENDER + n, 1_000);
+                        block_on(ch.send(Message::multicast(payload))).expect("accepted");
+                    }
+                });
+            }
+            readers.push(scope.spawn(move || {
+                let mut order = Vec::new();
+                while order.len() < 2 * PER_SENDER as usize {
+                    let is_closing = is_sequencer && !order.is_empty();
+                    let event = if is_closing {
+                        block_on(events.next())
+                    } else {
+                        next(events, common::TIMEOUT)
+                    };
+                    let message = match event {
+                        Some(Event::Message(message)) => message,
+                        None => break,
+                        Some(_) => continue,
+                    };
+                    order.push(message.payload().clone());
+                    if is_sequencer && order.len() == 1 {
+                        scope.spawn(|| block_on(ch.clone().close()).expect("closes cleanly"));
+                    }
+                }
+                order
+            }));
+        }
+        readers.into_iter().map(|reader| reader.join().expect("the reader finishes")).collect()
+    });
+    assert_eq!(orders[1].len(), 2 * PER_SENDER as usize);
+    assert!(orders[1] == orders[2], "the survivors agree");
+    assert!(orders[1].starts_with(&orders[0]), "the sequencer agrees with them");
 }
 
 #[test]
