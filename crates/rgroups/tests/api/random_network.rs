@@ -28,6 +28,10 @@ impl Network {
         net.enable_checks();
     }
 
+    pub(crate) fn uses_tcp(self) -> bool {
+        self.uses_tcp
+    }
+
     pub(crate) fn preset(self) -> Config {
         if self.uses_tcp { Config::tcp([]) } else { Config::udp() }
     }

@@ -16,6 +16,8 @@ pub(super) enum Call {
     Put(i64, Option<i64>),
     /// Has the value after the increment.
     Increment(Option<i64>),
+    /// A compare-and-swap. Every `new` value is unique.
+    Swap { expected: i64, new: i64, succeeded: Option<bool> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,10 @@ impl Model for Register {
             Call::Get(value) => (value == *state, *state),
             Call::Put(value, previous) => (previous.is_none_or(|p| p == *state), value),
             Call::Increment(value) => (value.is_none_or(|v| v == state + 1), state + 1),
+            Call::Swap { expected, new, succeeded } => {
+                let matches = expected == *state;
+                (succeeded.is_none_or(|s| s == matches), if matches { new } else { *state })
+            }
         }
     }
 }
@@ -89,14 +95,30 @@ impl History {
         // If any choice explains the values that no increment has returned, the earliest ones do.
         let values = records().filter_map(|record| match record.call {
             Call::Get(value) | Call::Increment(Some(value)) => Some(value),
-            Call::Put(..) | Call::Increment(None) => None,
+            Call::Put(..) | Call::Increment(None) | Call::Swap { .. } => None,
         });
         let was_returned = |value| records().any(|r| r.call == Call::Increment(Some(value)));
         let mut unexplained = (1..=values.max().unwrap_or(0)).filter(|value| !was_returned(*value));
+        // At most one swap replaces a value. If that swap is known, the others had no effect.
+        let winner = |value| {
+            records().find_map(|record| match record.call {
+                Call::Swap { expected, new, succeeded }
+                    if expected == value && succeeded.unwrap_or_else(|| was_seen(new)) =>
+                {
+                    Some(new)
+                }
+                _ => None,
+            })
+        };
         let mut operations = Vec::new();
         for record in records() {
             let op = match record.call {
                 Call::Put(value, None) if !was_seen(value) => continue,
+                Call::Swap { expected, new, succeeded: None }
+                    if winner(expected).is_some_and(|winner| winner != new) =>
+                {
+                    continue;
+                }
                 Call::Increment(None) => match unexplained.next() {
                     Some(value) => Call::Increment(Some(value)),
                     None => continue,
@@ -134,4 +156,21 @@ impl History {
         }
         violations
     }
+}
+
+#[test]
+fn two_swaps_of_one_value_are_not_linearizable() {
+    let is_linearizable = |first, second, read| {
+        let swap = |new, succeeded| Call::Swap { expected: 0, new, succeeded };
+        let mut history = History::default();
+        for call in [swap(1, first), swap(2, second), Call::Get(read)] {
+            let (start, end) = (history.tick(), history.tick());
+            history.records.push(Some(Record { object: 1, call, start, end }));
+        }
+        history.is_linearizable()
+    };
+    assert!(is_linearizable(None, Some(false), 1));
+    assert!(is_linearizable(None, Some(true), 2));
+    assert!(!is_linearizable(Some(true), Some(true), 2));
+    assert!(!is_linearizable(Some(true), None, 2));
 }

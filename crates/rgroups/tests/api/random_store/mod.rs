@@ -1,4 +1,5 @@
-//! The store under power cuts with torn writes, partial partitions, pauses and scaling.
+//! The store under power cuts with torn writes, partial partitions, pauses, scaling, floods,
+//! faulty disks and returning old nodes.
 //!
 //! See `docs/internals/testing.md`. `RGROUPS_SEEDS` sets the number of seeds (default 2),
 //! and `RGROUPS_SEED` the first one (default 1).
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 const CI_SEEDS: u64 = 12;
 
 /// How often each situation must occur per [`CI_SEEDS`] seeds.
-const FLOORS: [(&str, u64); 12] = [
+const FLOORS: [(&str, u64); 20] = [
     ("completed operation", 1_000),
     ("grant", 30),
     ("watched change", 1_000),
@@ -27,6 +28,14 @@ const FLOORS: [(&str, u64); 12] = [
     ("Grow", 2),
     ("Shrink", 1),
     ("new voter", 3),
+    ("committed transaction", 100),
+    ("failed comparison", 10),
+    ("TCP flood", 2),
+    ("HungDisk", 2),
+    ("FullDisk", 2),
+    ("flipped bit", 2),
+    ("refused directory", 1),
+    ("returned old node", 2),
 ];
 
 #[test]

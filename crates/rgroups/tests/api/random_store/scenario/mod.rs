@@ -1,5 +1,10 @@
 //! One run: founds a store, disturbs it under load, and lets it recover.
 
+mod disks;
+mod old_node;
+mod traffic;
+mod transactions;
+
 use super::history::{Call, Grant, History, Record, Tick};
 use crate::random_network::Network;
 use crate::simulated::{ms, secs};
@@ -11,13 +16,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Object 0 is a counter, and the others are entries of a map.
-pub(super) const OBJECTS: u8 = 4;
+/// Object 0 is a counter, the last is the register of the [`transactions`], and the others are
+/// entries of a map.
+pub(super) const OBJECTS: u8 = 5;
+const MOVING_OBJECT: u8 = OBJECTS - 1;
 const FOUNDERS: [&str; 3] = ["R0", "R1", "R2"];
 const MAX_REPLICAS: usize = 9;
-const ROUNDS: usize = 5;
+const ROUNDS: u64 = 5;
 const OPERATION_TIMEOUT: Duration = secs(6);
 const LEASE: Duration = secs(2);
+const FAILURE_TIMEOUT: Duration = secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disks {
@@ -39,6 +47,11 @@ enum Step {
     Shrink,
     /// Writes so much that the log is compacted, and new voters need a snapshot.
     Flood,
+    TopicFlood,
+    HungDisk,
+    FullDisk,
+    BitFlip,
+    OldNode,
 }
 
 struct Shared {
@@ -52,6 +65,14 @@ struct Shared {
     has_network_fault: bool,
     /// The end of each host's latest pause.
     paused_until: BTreeMap<String, Duration>,
+    /// The end of the latest period in which each host's disk hung or was full.
+    disk_faulty_until: BTreeMap<usize, Duration>,
+    /// The host whose disk has a flipped bit.
+    damaged: Option<usize>,
+    /// The hosts whose directories name the store.
+    informed: BTreeSet<usize>,
+    /// The [returned replica](old_node) of another store.
+    old_node: Option<Channel>,
     /// Whether the members start no further operations.
     is_resting: bool,
 }
@@ -80,8 +101,11 @@ impl App {
         let channel = loop {
             let start = self.net.elapsed();
             let builder = host.builder_with(self.network.preset_for_store());
-            let builder = builder.voters(3).named_founders(FOUNDERS).data_dir("store");
-            match builder.lease(LEASE).failure_timeout(secs(2)).join("test").await {
+            let mut builder = builder.voters(3).named_founders(FOUNDERS).data_dir("store");
+            if let Some(store) = self.pin_for(index) {
+                builder = builder.store_id(store);
+            }
+            match builder.lease(LEASE).failure_timeout(FAILURE_TIMEOUT).join("test").await {
                 Ok(channel) => break channel,
                 // A join fails if the coordinator is unreachable for a minute. A supervisor retries it.
                 Err(ConnectError::Join { reason, .. })
@@ -91,12 +115,24 @@ impl App {
                 {
                     self.shared().history.count("repeated join");
                 }
+                Err(ConnectError::Store { .. }) if self.had_disk_fault(index, start) => {
+                    sleep(secs(1)).await;
+                }
+                // The operator replaces a damaged directory.
+                Err(ConnectError::Store { .. }) if self.shared().damaged == Some(index) => {
+                    host.erase_disk();
+                    let mut shared = self.shared();
+                    shared.damaged = None;
+                    shared.informed.remove(&index);
+                    shared.history.count("refused directory");
+                }
                 Err(error) => return self.problem(format!("R{index}: {error}")),
             }
         };
         self.shared().channels.insert(index, channel.clone());
         host.spawn(self.clone().use_lock(host.clone(), channel.clone()));
         host.spawn(self.clone().watch(index, channel.clone()));
+        host.spawn(traffic::read(channel.clone()));
         let presence = channel.map::<u64, usize>("members").ephemeral();
         let key = self.shared().history.tick() as u64;
         host.spawn(async move { presence.put(key, index).await });
@@ -105,6 +141,17 @@ impl App {
             self.check_status(index, &channel);
             sleep(ms(self.below(400))).await;
         }
+    }
+
+    /// Returns the store to pin. Only a new replica beside a second store needs that, because it
+    /// cannot know which of the two is meant.
+    fn pin_for(&self, index: usize) -> Option<StoreId> {
+        let shared = self.shared();
+        shared.store.filter(|_| shared.old_node.is_some() && !shared.informed.contains(&index))
+    }
+
+    fn had_disk_fault(&self, index: usize, since: Duration) -> bool {
+        self.shared().disk_faulty_until.get(&index).is_some_and(|until| *until >= since)
     }
 
     fn check_status(&self, index: usize, channel: &Channel) {
@@ -128,11 +175,16 @@ impl App {
         let counter = channel.counter("counter").timeout(OPERATION_TIMEOUT);
         let map = channel.map::<u8, i64>("map").timeout(OPERATION_TIMEOUT);
         let began = self.net.elapsed();
+        let expected = if object == MOVING_OBJECT { self.guess_moving() } else { 0 };
         // A write is recorded first, because its host may crash before it returns.
         let (index, start) = {
             let history = &mut self.shared().history;
             let start = history.tick();
-            let call = if object == 0 { Call::Increment(None) } else { Call::Put(start, None) };
+            let call = match object {
+                0 => Call::Increment(None),
+                MOVING_OBJECT => Call::Swap { expected, new: start, succeeded: None },
+                _ => Call::Put(start, None),
+            };
             history.records.push(is_write.then_some(Record {
                 object,
                 call,
@@ -144,6 +196,15 @@ impl App {
         let result = match (object, is_write) {
             (0, true) => counter.increment().await.map(|value| Call::Increment(Some(value))),
             (0, false) => counter.get().await.map(Call::Get),
+            (MOVING_OBJECT, true) => {
+                let result = self.swap_moving(channel, expected, start).await;
+                result.map(|succeeded| Call::Swap {
+                    expected,
+                    new: start,
+                    succeeded: Some(succeeded),
+                })
+            }
+            (MOVING_OBJECT, false) => self.read_moving(channel).await.map(Call::Get),
             (_, true) => {
                 let previous = map.put(object, start).await;
                 previous.map(|previous| Call::Put(start, Some(previous.unwrap_or(0))))
@@ -277,6 +338,10 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
             store: None,
             has_network_fault: false,
             paused_until: BTreeMap::new(),
+            disk_faulty_until: BTreeMap::new(),
+            damaged: None,
+            informed: BTreeSet::new(),
+            old_node: None,
             is_resting: false,
             voters: FOUNDERS.map(String::from).into(),
         }));
@@ -294,8 +359,19 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
         // Every few seeds cover these steps, whatever the timing makes them draw.
         let mut first =
             [Some(Step::PowerCutOfAll), Some(Step::Grow), None, None][seed as usize % 4];
-        for _ in 0..ROUNDS {
+        // Each run has one or two of these, between its other steps.
+        let extras =
+            [Step::OldNode, Step::BitFlip, Step::HungDisk, Step::FullDisk, Step::TopicFlood];
+        let mut schedule = vec![(run.app.below(ROUNDS), extras[seed as usize / 3 % 4])];
+        let second = extras.get(run.app.below(8) as usize).filter(|step| **step != schedule[0].1);
+        schedule.extend(second.map(|step| (run.app.below(ROUNDS), *step)));
+        for round in 0..ROUNDS {
             run.step(first.take()).await;
+            for &(after, step) in &schedule {
+                if after == round && disks == Disks::Honest {
+                    run.step(Some(step)).await;
+                }
+            }
         }
         run.finish().await;
         // A store that has lost synced writes need not settle.
@@ -305,6 +381,7 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
         run.hosts.iter().for_each(Host::crash);
         let mut shared = run.app.shared();
         shared.channels.clear();
+        shared.old_node = None;
         std::mem::take(&mut shared.history)
     })
 }
@@ -343,7 +420,12 @@ impl Run {
         if self.wanted.len() < MAX_REPLICAS {
             steps.extend([Grow, Grow]);
         }
-        if self.wanted.len() > FOUNDERS.len() && self.app.shared().store.is_some() {
+        // Voters that leave could make a damaged one half of the rest.
+        let may_shrink = {
+            let shared = self.app.shared();
+            shared.store.is_some() && !shared.history.counts.contains_key("flipped bit")
+        };
+        if self.wanted.len() > FOUNDERS.len() && may_shrink {
             steps.extend([Shrink; 3]);
         }
         let step = given.unwrap_or(steps[self.app.below(steps.len() as u64) as usize]);
@@ -393,6 +475,17 @@ impl Run {
                 let count = 1 + self.app.below(idle.len() as u64) as usize;
                 idle[..count].iter().for_each(|index| self.start(*index));
             }
+            Step::TopicFlood => self.flood_topic(victim, duration),
+            Step::HungDisk => {
+                self.hang_disks(victim);
+                sleep(duration * 2).await;
+            }
+            Step::FullDisk => {
+                self.fill_disks(victim);
+                sleep(duration).await;
+            }
+            Step::BitFlip => self.flip_bit(victim).await,
+            Step::OldNode => self.return_old_node(victim).await,
             Shrink => self.shrink(victim).await,
             Flood => {
                 let channel = self.app.shared().channels.get(&victim).cloned();
@@ -404,11 +497,32 @@ impl Run {
         }
         // Otherwise the next fault adds to this one.
         if self.app.below(4) > 0 {
-            self.app.shared().has_network_fault = false;
-            net.heal();
-            net.set_loss(0.0);
+            self.heal();
         }
         sleep(ms(self.app.below(2_500))).await;
+    }
+
+    fn heal(&self) {
+        self.app.shared().has_network_fault = false;
+        self.app.net.heal();
+        self.app.net.set_loss(0.0);
+        self.repair_disks();
+    }
+
+    /// Ends all faults, and returns the channel of host `index` once the group has been healthy for a
+    /// second. Returns `None` if that does not happen, for example because a stopped voter is needed.
+    async fn settle(&self, index: usize) -> Option<Channel> {
+        self.heal();
+        for _ in 0..20 {
+            let was_healthy = self.is_healthy();
+            sleep(secs(1)).await;
+            if was_healthy && self.is_healthy() {
+                let mut shared = self.app.shared();
+                shared.informed.extend(&self.wanted);
+                return shared.channels.get(&index).cloned();
+            }
+        }
+        None
     }
 
     /// Returns whether no fault is active and every member is ready. A voter that stops now must
@@ -420,7 +534,11 @@ impl Run {
             let status = shared.channels.get(index).and_then(Channel::store_status);
             status.is_some_and(|status| status.is_ready)
         };
-        !shared.has_network_fault && !is_any_paused && self.wanted.iter().all(is_ready)
+        let has_disk_fault = shared.disk_faulty_until.values().any(|end| *end == Duration::MAX);
+        !shared.has_network_fault
+            && !has_disk_fault
+            && !is_any_paused
+            && self.wanted.iter().all(is_ready)
     }
 
     /// Stops some replicas gracefully, all at once.
@@ -449,9 +567,7 @@ impl Run {
 
     /// Requires that every member works again.
     async fn finish(&mut self) {
-        self.app.shared().has_network_fault = false;
-        self.app.net.heal();
-        self.app.net.set_loss(0.0);
+        self.heal();
         let start = self.app.net.elapsed();
         let mut pending = self.wanted.clone();
         let mut has_called_back = false;
@@ -509,11 +625,15 @@ impl Run {
         status.voters.iter().any(|voter| is_excused(&voter.name))
     }
 
-    /// Requires that a lock outlasts its lease while there is no fault.
+    /// Requires that a lock outlasts its lease while there is no fault. On TCP, a member floods
+    /// its link meanwhile.
     async fn check_lock_retention(&self) {
         let Some(channel) = self.app.shared().channels.values().last().cloned() else { return };
         match channel.lock("retained").try_lock(secs(10)).await {
             Ok(guard) => {
+                if self.app.network.uses_tcp() {
+                    self.flood_topic(self.victim(), LEASE);
+                }
                 sleep(LEASE + ms(500)).await;
                 if let Some(loss) = guard.is_lost() {
                     self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
