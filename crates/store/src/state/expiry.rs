@@ -17,7 +17,7 @@ pub(super) struct Slice {
 }
 
 impl Slice {
-    pub(super) const LIMITED: Self = Self { objects: 1_000, bytes: 1_000_000 };
+    const LIMITED: Self = Self { objects: 1_000, bytes: 1_000_000 };
     pub(super) const UNLIMITED: Self = Self { objects: usize::MAX, bytes: usize::MAX };
 
     /// Adds an object of this size. Returns false if the slice is full already.
@@ -52,7 +52,8 @@ impl State {
     }
 
     /// Removes one slice of expired entries, and one of what closed sessions have left.
-    pub(super) fn sweep(&mut self, mut slice: Slice, effects: &mut Vec<Effect>) {
+    pub(super) fn sweep(&mut self, effects: &mut Vec<Effect>) {
+        let mut slice = Slice::LIMITED;
         self.maps.expire(self.time, slice, effects);
         while let Some(&session) = self.closed.first()
             && self.clear_session(session, &mut slice, effects)
@@ -61,13 +62,9 @@ impl State {
         }
     }
 
-    pub(super) fn close(
-        &mut self,
-        session: SessionId,
-        mut slice: Slice,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn close(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
         self.sessions.remove(&session);
+        let mut slice = Slice::LIMITED;
         if !self.clear_session(session, &mut slice, effects) {
             self.closed.insert(session);
         }

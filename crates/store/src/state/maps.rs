@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::expiry::Slice;
-use super::quota::{ENTRY_OVERHEAD, Quota, expiry_cost, map_cost};
+use super::quota::{ENTRY_OVERHEAD, expiry_cost, map_cost};
 use super::writes::Write;
 use super::{Effect, SessionId};
 use crate::api::{Change, Lifetime, MapAction, Outcome, Record};
@@ -36,7 +36,6 @@ pub(crate) struct Maps {
     expiries: immutable_chunkmap::map::Map<(Expiry, String, Bytes), (), 32>,
     /// The cost of the entries, and that of `maps` and `expiries` themselves.
     bytes: u64,
-    index_bytes: u64,
 }
 
 fn size(key: &[u8], value: &[u8]) -> u64 {
@@ -74,11 +73,7 @@ pub(crate) fn page(
 
 impl Maps {
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes + self.index_bytes
-    }
-
-    pub(super) fn index_bytes(&self) -> u64 {
-        self.index_bytes
+        self.bytes
     }
 
     pub(crate) fn entries(&self, name: &str) -> Entries {
@@ -170,9 +165,9 @@ impl Maps {
     }
 
     /// Returns whether `writes` make the maps grow by at most `free` bytes.
-    pub(super) fn fits(&self, writes: &[Write<'_>], free: u64, quota: Quota) -> bool {
+    pub(super) fn fits(&self, writes: &[Write<'_>], free: u64) -> bool {
         let cost = |map: &str, key: &Bytes, value: &Bytes, expires: bool| {
-            let index = if expires && !quota.is_legacy { expiry_cost(map) } else { 0 };
+            let index = if expires { expiry_cost(map) } else { 0 };
             size(key, value) + index
         };
         let new_cost = |write: &Write<'_>| {
@@ -193,7 +188,7 @@ impl Maps {
                 removed += cost(name, key, &record.value, record.expiry.is_some());
             }
             let creates_map = write.value.is_some() && self.maps.get(name).is_none();
-            if creates_map && !quota.is_legacy && last_new_map != Some(name) {
+            if creates_map && last_new_map != Some(name) {
                 last_new_map = Some(name);
                 added += map_cost(name);
             }
@@ -235,7 +230,7 @@ impl Maps {
         let entries = match self.maps.get_mut_cow(name) {
             Some(entries) => entries,
             None => {
-                self.index_bytes += map_cost(name);
+                self.bytes += map_cost(name);
                 self.maps.get_or_default_cow(name.into())
             }
         };
@@ -249,17 +244,17 @@ impl Maps {
         };
         if entries.len() == 0 {
             self.maps.remove_cow(&name.to_owned());
-            self.index_bytes -= map_cost(name);
+            self.bytes -= map_cost(name);
         }
         if let Some(previous) = &previous {
             self.bytes -= size(&key, &previous.value);
             if let Some(expiry) = previous.expiry {
-                self.index_bytes -= expiry_cost(name);
+                self.bytes -= expiry_cost(name);
                 self.expiries.remove_cow(&(expiry, name.into(), key.clone()));
             }
         }
         if let Some(expiry) = expiry {
-            self.index_bytes += expiry_cost(name);
+            self.bytes += expiry_cost(name);
             self.expiries.insert_cow((expiry, name.into(), key), ());
         }
         previous

@@ -33,7 +33,7 @@ use self::maps::Maps;
 pub(crate) use self::maps::{Entries, Expiry, page};
 use self::missing_counters::MissingCounters;
 pub(crate) use self::pages::LISTING_PAGE_BYTES;
-use self::quota::{ENTRY_OVERHEAD, Quota};
+use self::quota::ENTRY_OVERHEAD;
 pub(crate) use self::snapshot::{Decoder, Encoder, Snapshot, SnapshotError};
 use self::writes::Writer;
 use crate::api::{
@@ -76,9 +76,6 @@ pub(crate) enum Command {
     /// Only advances the time.
     Tick,
     /// Removes a slice of what has expired, and begins every batch.
-    ///
-    /// A *legacy* batch, from the log of an earlier version, lacks it. To have its original results, it
-    /// expires everything at once, and counts only entries and counters against the quota.
     Sweep,
     /// Ends the store in favour of this successor, unless it has been [written](Lineage::is_written).
     Yield(Identity),
@@ -200,17 +197,11 @@ impl State {
     }
 
     pub(crate) fn apply(&mut self, batch: &Batch, effects: &mut Vec<Effect>) {
-        let is_legacy = !matches!(batch.commands.first(), Some(Command::Sweep));
-        let quota = Quota { bytes: batch.quota, is_legacy };
-        let slice = if is_legacy { Slice::UNLIMITED } else { Slice::LIMITED };
         for command in &batch.commands {
             if self.lineage.yielded_to.is_some() {
                 return;
             }
             self.time = self.time.saturating_add(1).max(batch.time);
-            if is_legacy {
-                self.sweep(slice, effects);
-            }
             match *command {
                 Command::Open { member, lease, connection } => {
                     let session = self.open(member, lease);
@@ -218,10 +209,10 @@ impl State {
                     effects.push(Effect::Opened { member, connection, session, locks });
                 }
                 Command::Request { session, id, floor, ref op } => {
-                    self.request((session, id), floor, op, quota, effects);
+                    self.request((session, id), floor, op, batch.quota, effects);
                 }
-                Command::Close(session) => self.close(session, slice, effects),
-                Command::Sweep => self.sweep(slice, effects),
+                Command::Close(session) => self.close(session, effects),
+                Command::Sweep => self.sweep(effects),
                 Command::EnableGrants => self.locks.enable_grants(),
                 Command::Yield(ref successor) => self.lineage.yield_unless_written(successor),
                 Command::Suspend(origin) => self.lineage.met_origin = Some(origin),
@@ -256,7 +247,7 @@ impl State {
         (owner, id): (SessionId, RequestId),
         floor: RequestId,
         op: &Operation,
-        quota: Quota,
+        quota: u64,
         effects: &mut Vec<Effect>,
     ) {
         let Some(session) = self.sessions.get_mut(&owner) else { return };
@@ -321,7 +312,7 @@ impl State {
         &mut self,
         (session, id): (SessionId, RequestId),
         op: &Operation,
-        quota: Quota,
+        quota: u64,
         effects: &mut Vec<Effect>,
     ) -> Result<Outcome, Rejection> {
         if let Operation::Execute(Execute::Map { name, action: MapAction::Get(key), .. }) = op {
@@ -332,7 +323,7 @@ impl State {
         }
         match op {
             Operation::Acquire(request) if !self.fits_lock(&request.name, quota) => {
-                return Err(quota.exceeded());
+                return Err(Rejection::QuotaExceeded(quota));
             }
             Operation::Acquire(request) => self.locks.enqueue((session, id), request)?,
             Operation::Release(id) => self.locks.release((session, *id)),
@@ -364,7 +355,7 @@ impl State {
         name: &str,
         initial: i64,
         action: CounterAction,
-        quota: Quota,
+        quota: u64,
     ) -> Result<i64, Rejection> {
         let stored = self.counters.get(name).copied();
         let size = name.len() as u64 + ENTRY_OVERHEAD;
@@ -397,7 +388,7 @@ impl State {
         };
         if stored.is_none() {
             if size > self.free_bytes(quota) {
-                return Err(quota.exceeded());
+                return Err(Rejection::QuotaExceeded(quota));
             }
             self.counter_bytes = self.counter_bytes.saturating_add(size);
         }

@@ -2,7 +2,7 @@
 //! needs besides its names, key and value.
 
 use super::State;
-use crate::{LockName, Rejection};
+use crate::LockName;
 
 /// A map entry or a counter.
 pub(super) const ENTRY_OVERHEAD: u64 = 200;
@@ -32,20 +32,6 @@ pub(super) fn lock_cost(lock: &LockName) -> u64 {
     2 * lock.name.len() as u64 + LOCK_OVERHEAD
 }
 
-/// The quota of one [`Batch`](super::Batch).
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Quota {
-    pub(super) bytes: u64,
-    /// Whether only entries and counters count; see [`Command::Sweep`](super::Command::Sweep).
-    pub(super) is_legacy: bool,
-}
-
-impl Quota {
-    pub(super) fn exceeded(self) -> Rejection {
-        Rejection::QuotaExceeded(self.bytes)
-    }
-}
-
 impl State {
     /// Returns the size that counts against the quota: the [data](State::bytes), locks and sessions.
     pub(crate) fn used_bytes(&self) -> u64 {
@@ -53,18 +39,13 @@ impl State {
         self.bytes().saturating_add(self.locks.bytes() + sessions)
     }
 
-    pub(super) fn free_bytes(&self, quota: Quota) -> u64 {
-        let used = if quota.is_legacy {
-            self.bytes() - self.maps.index_bytes()
-        } else {
-            self.used_bytes()
-        };
-        quota.bytes.saturating_sub(used)
+    pub(super) fn free_bytes(&self, quota: u64) -> u64 {
+        quota.saturating_sub(self.used_bytes())
     }
 
-    pub(super) fn fits_lock(&self, name: &LockName, quota: Quota) -> bool {
+    pub(super) fn fits_lock(&self, name: &LockName, quota: u64) -> bool {
         let cost = lock_cost(name);
-        let reserve = MIN_LOCK_RESERVE.max(quota.bytes / LOCK_RESERVE_DIVISOR);
-        quota.is_legacy || cost <= self.free_bytes(quota) || self.locks.bytes() + cost <= reserve
+        let reserve = MIN_LOCK_RESERVE.max(quota / LOCK_RESERVE_DIVISOR);
+        cost <= self.free_bytes(quota) || self.locks.bytes() + cost <= reserve
     }
 }

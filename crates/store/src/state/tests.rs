@@ -168,11 +168,12 @@ fn closed_session_is_cleared_in_slices_across_a_snapshot() {
 }
 
 #[test]
-fn legacy_batch_counts_only_entries() {
-    for (quota, stored) in [(201, 0), (202, 1)] {
+fn first_ephemeral_entry_also_pays_for_its_map_and_its_expiry() {
+    for (free, stored) in [(1_953, 0), (1_954, 1)] {
         let (mut state, session) = contended_lock();
         let op = ephemeral(MapAction::PutAll(vec![("k".into(), "v".into())]));
         let commands = vec![Command::Request { session, id: 3, floor: 0, op }];
+        let quota = state.used_bytes() + free;
         state.apply(&Batch { term: 1, time: 1, quota, commands }, &mut Vec::new());
         assert_eq!(state.maps.entries("m").len(), stored);
     }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Effect, Expiry, Quota, SessionId, State};
+use super::{Effect, Expiry, SessionId, State};
 use crate::{Expected, Lifetime, MapAction, Outcome, Record, Rejection, Transaction, micros};
 
 /// An [`EntryWrite`](crate::EntryWrite) that borrows from its operation.
@@ -21,7 +21,7 @@ pub(super) struct Write<'a> {
 pub(super) struct Writer<'a> {
     pub(super) state: &'a mut State,
     pub(super) session: SessionId,
-    pub(super) quota: Quota,
+    pub(super) quota: u64,
     pub(super) effects: &'a mut Vec<Effect>,
 }
 
@@ -109,8 +109,8 @@ impl Writer<'_> {
         for write in writes {
             self.state.expire_entry(write.map, write.key, self.effects);
         }
-        if !self.state.maps.fits(writes, self.state.free_bytes(self.quota), self.quota) {
-            return Err(self.quota.exceeded());
+        if !self.state.maps.fits(writes, self.state.free_bytes(self.quota)) {
+            return Err(Rejection::QuotaExceeded(self.quota));
         }
         let now = self.state.time;
         for write in writes {
