@@ -19,7 +19,7 @@ use super::audit::Audit;
 use super::timers::RoundTrip;
 use super::types::{Node, NodeId, RaftSnapshot, Types, Vote};
 use crate::context::Context;
-use crate::message::{Identity, Lane, RaftRequest, Request, Response};
+use crate::message::{Identity, Lane, RaftRequest, Request, Response, encoded_len};
 use crate::state::{Encoder, Snapshot, State};
 
 /// The timeout of a call to a replica that is not silent. Its disk may be slow.
@@ -27,6 +27,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an append that only announces a commit waits for one with entries to replace it.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
+/// The size above which an append of committed entries is bulk data.
+const SMALL_APPEND_BYTES: usize = 64_000;
 
 type AppendResults<'a> = BoxStream<'a, Result<AppendResult<Types>, RPCError<Types>>>;
 
@@ -176,8 +178,12 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let is_catching_up = request.prev_log_id < request.leader_commit
+            && encoded_len(&request.entries) > SMALL_APPEND_BYTES;
         let request = self.request(RaftRequest::Append(request));
         let response = match self.lane {
+            // A backlog of committed entries must not delay the results of the voter's own operations.
+            Some(_) if is_catching_up => self.call(Some(Lane::Bulk), request, CALL_TIMEOUT).await?,
             Some(_) => self.call(self.lane, request, CALL_TIMEOUT).await?,
             None => self.send_heartbeat(request).await?,
         };

@@ -79,8 +79,11 @@ fn lock_survives_replies_that_overflow_the_send_queue() {
 
 #[test]
 fn bulk_transfer_gets_its_share_beside_replies_and_delays_no_write() {
-    for config in [Config::tcp([]), Config::udp()] {
-        TestNet::run(1, async |net| {
+    // On UDP, the seed decides whether the follower is still catching up, and whether its path is
+    // still in slow start.
+    let on_udp = (1..=4).map(|seed| (Config::udp(), seed));
+    for (config, seed) in on_udp.chain([(Config::tcp([]), 1)]) {
+        TestNet::run(seed, async |net| {
             let [leader, follower, _other] = voters(&net, &config, 20).await;
             let map = leader.map::<u32, Bytes>("large");
             let revision = map.list().await.unwrap().revision;

@@ -105,6 +105,10 @@ impl DelayLimit {
             return;
         }
         let minimum = MIN_WINDOW.max(2 * self.segment);
+        if delay > target + CEILING {
+            // A reduction takes two round trips, in which slow start would quadruple a long queue.
+            self.limit = self.limit.min(window.max(minimum));
+        }
         self.state = match self.state {
             State::BelowTarget => State::AboveTarget { reduce_from: now + INTERVAL },
             waiting @ State::AboveTarget { reduce_from } if acked.sent_after < reduce_from => {
