@@ -7,10 +7,11 @@ use bytes::Bytes;
 use rgroups_wire::Uuid;
 
 use crate::message::{Identity, Lane, Request, Response};
+use crate::network::Live;
 use crate::{Store, StoreId};
 
 /// The timeout of one step. The last one of a restore or a recovery writes the whole state.
-const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const UPLOAD_BYTES: u64 = 500_000;
 
 /// The copy that a command has read or created.
@@ -41,6 +42,8 @@ pub enum AdminError {
     Io(io::Error),
     /// The store to keep has no reachable copy, or has been replaced.
     NothingToKeep(StoreId),
+    /// The storage of this running voter has failed, and may hold the most complete copy.
+    FailedVoter(Uuid),
 }
 
 impl Store {
@@ -161,7 +164,15 @@ impl Store {
             if network.peers.has_majority(self.cx.now()) {
                 return Err(AdminError::HasMajority);
             }
-            network.peers.store.as_ref().ok_or(AdminError::NoReplica)?.id
+            let store = network.peers.store_id().ok_or(AdminError::NoReplica)?;
+            for Live { member, info, .. } in network.peers.replicas(self.cx.now()) {
+                let was_voter = info.known_store().is_some_and(|known| known.id == store)
+                    && info.last_voters.iter().any(|seat| seat.id == info.id);
+                if was_voter && info.has_failed() && !info.is_corrupt {
+                    return Err(AdminError::FailedVoter(member));
+                }
+            }
+            store
         };
         let member = self.new_founder()?;
         if !allow_empty && self.best_copy().is_none_or(|copy| copy.member != member) {

@@ -107,4 +107,6 @@ pub(super) enum Refusal {
     HasLeader,
     #[error("it has received a damaged log entry")]
     DamagedEntry,
+    #[error("it has abandoned the command, which became outdated while it waited for its disk")]
+    Outdated,
 }

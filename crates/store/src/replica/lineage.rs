@@ -195,7 +195,7 @@ impl Replica {
                 self.reset(self.meta.id, Some(identity), false).await?
             }
             Some(Decision::Retire(winner)) => self.give_up(Some(winner)).await?,
-            Some(Decision::Recover(store)) => drop(self.recover(store).await?),
+            Some(Decision::Recover(store)) => drop(self.recover(cx.local, store).await?),
             Some(Decision::Extend(identity)) => self.record_predecessors(identity).await?,
             Some(Decision::Propose(command)) => {
                 if let Some(node) = &self.node {

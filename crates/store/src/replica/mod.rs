@@ -211,7 +211,10 @@ impl Replica {
                 match input {
                     ReplicaInput::Stop => return Ok(()),
                     ReplicaInput::Request(responder, request) => {
-                        self.serve(responder, request).await?
+                        if let Err(error) = self.serve(responder, request).await {
+                            responder.refuse(&self.cx, &Refusal::StorageFailed);
+                            return Err(error);
+                        }
                     }
                     input => {
                         if self.handle(input) {
@@ -414,9 +417,19 @@ impl Replica {
 
     /// Starts the store `identity` with this replica as its only voter. Its content is `backup`, or
     /// else this replica's copy.
-    async fn succeed(&mut self, identity: Identity, backup: Option<Snapshot>) -> Result<Response> {
+    async fn succeed(
+        &mut self,
+        caller: Uuid,
+        identity: Identity,
+        backup: Option<Snapshot>,
+    ) -> Result<Result<Response, Refusal>> {
+        let began = self.cx.now();
         let own = self.stop_node().await?;
+        // Only a store on disk that has not yielded can be resumed.
+        let may_abandon = self.storage.is_durable()
+            && own.as_ref().is_none_or(|own| own.state.lineage.yielded_to.is_none());
         let copies = || own.iter().chain(&backup);
+        let bytes = copies().map(|copy| copy.state.bytes()).sum();
         let not_before =
             copies().map(|copy| copy.state.time).fold(self.cx.host.wall_clock(), u64::max);
         let mut state = match (backup, own) {
@@ -430,6 +443,19 @@ impl Replica {
         };
         state.restart(not_before);
         state.target_voters = self.config.voters;
+        let snapshot = Snapshot { identity: identity.clone(), state: state.clone() };
+        machine::write_chunks(&self.storage, snapshot).await?;
+        if may_abandon && self.is_outdated(caller, &identity, began, bytes) {
+            let text = format!(
+                "this replica does not start the store {}: {}",
+                identity.id,
+                Refusal::Outdated
+            );
+            self.cx.notify(Notice::Conflict(text));
+            self.close().await;
+            self.open().await?;
+            return Ok(Err(Refusal::Outdated));
+        }
         let response = Response::Done(identity.id, state.bytes());
         self.cx.notify(Notice::Conflict(format!(
             "starting the store {} with {} bytes of an earlier one, whose last writes \
@@ -451,8 +477,6 @@ impl Replica {
         let membership =
             StoredMembership::new(Some(first), membership.map_err(ReplicaError::raft)?);
         let meta = SnapshotMeta { last_log_id: Some(first), last_membership: membership };
-        let snapshot = Snapshot { identity: identity.clone(), state: state.clone() };
-        machine::write_chunks(&self.storage, snapshot).await?;
         let reset = Write::Reset(self.meta.clone());
         self.write(vec![
             reset,
@@ -466,7 +490,7 @@ impl Replica {
             .await?;
         self.announce()?;
         self.cx.network().peers.adopt(Some(identity));
-        Ok(response)
+        Ok(Ok(response))
     }
 
     async fn serve(&mut self, responder: Responder, request: Request) -> Result<()> {
@@ -495,6 +519,11 @@ impl Replica {
                 };
                 self.transfers.download((from, index), source, now)
             }
+            Request::Recover(_) | Request::Restore { .. } | Request::Resolve { .. }
+                if self.cx.network().peers.has_own_disk_stalled() =>
+            {
+                Err(Refusal::Stalled)
+            }
             Request::Recover(_) if self.cx.network().peers.has_majority(now) => {
                 Err(Refusal::HasMajority)
             }
@@ -503,9 +532,9 @@ impl Replica {
             {
                 Err(Refusal::OtherStore)
             }
-            Request::Recover(store) => Ok(self.recover(store).await?),
+            Request::Recover(store) => self.recover(from, store).await?,
             Request::Restore { store, replace } => match self.transfers.finish_upload(from) {
-                Ok(backup) => self.restore(backup, store, replace).await?,
+                Ok(backup) => self.restore(from, backup, store, replace).await?,
                 Err(refusal) => Err(refusal),
             },
             Request::Resolve { keep, retire } => self.resolve(keep, &retire).await?,

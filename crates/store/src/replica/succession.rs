@@ -1,12 +1,20 @@
 //! The operator's commands that make one store the successor of another. A store that is named as a
 //! predecessor retires on contact, so each command names only what the operator has given up.
 
+use std::time::Duration;
+
+use rgroups_wire::Uuid;
+
 use super::error::Refusal;
 use super::{Replica, Result};
+use crate::admin::STEP_TIMEOUT;
 use crate::message::{Identity, Response};
 use crate::state::{Command, Lineage, Snapshot};
 use crate::storage::Write;
-use crate::{DEFAULT_TIMEOUT, StoreId};
+use crate::{DEFAULT_TIMEOUT, StoreId, Time};
+
+/// The lowest rate at which a command is expected to write, in bytes per second.
+const MIN_WRITE_RATE: u64 = 1_000_000;
 
 impl Replica {
     /// Returns the identity of the store `id`, with the predecessors that this replica knows.
@@ -16,14 +24,19 @@ impl Replica {
     }
 
     /// Continues `store` alone, from this replica's copy.
-    pub(super) async fn recover(&mut self, store: StoreId) -> Result<Response> {
+    pub(super) async fn recover(
+        &mut self,
+        caller: Uuid,
+        store: StoreId,
+    ) -> Result<Result<Response, Refusal>> {
         let identity = self.new_identity(&[self.identity_of(store)]);
-        self.succeed(identity, None).await
+        self.succeed(caller, identity, None).await
     }
 
     /// Starts a store with the content of `backup`, as the successor of `store`.
     pub(super) async fn restore(
         &mut self,
+        caller: Uuid,
         mut backup: Snapshot,
         store: Option<StoreId>,
         replace: bool,
@@ -52,7 +65,25 @@ impl Replica {
             return Ok(Err(refusal));
         }
         backup.state.lineage = Lineage::restored_from(backup.identity.id);
-        self.succeed(identity, Some(backup)).await.map(Ok)
+        self.succeed(caller, identity, Some(backup)).await
+    }
+
+    /// Returns whether a command that has written `bytes` since `began` must no longer start
+    /// `successor`. The old store may have acknowledged writes since the operator gave up, or a
+    /// second attempt may have replaced it.
+    pub(super) fn is_outdated(
+        &self,
+        caller: Uuid,
+        successor: &Identity,
+        began: Time,
+        bytes: u64,
+    ) -> bool {
+        let now = self.cx.now();
+        let peers = &self.cx.network().peers;
+        let is_late = now > began + STEP_TIMEOUT + Duration::from_secs(bytes / MIN_WRITE_RATE);
+        let is_lost = !peers.is_in_view(caller) && peers.is_silent(caller, now);
+        let is_superseded = peers.store_id().is_some_and(|store| !successor.continues(store));
+        is_late || is_lost || peers.has_stopped(caller) || is_superseded
     }
 
     /// Ends the store `current`, provided that this replica leads it and that it was never written.

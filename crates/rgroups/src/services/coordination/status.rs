@@ -311,10 +311,18 @@ fn admin_result(
         Err(AdminError::NotEmpty(id)) => {
             format!("the store {id} has been written to, so only the option `replace` discards it")
         }
-        Err(AdminError::NoCopy(id)) => format!(
-            "no copy of the store {id} is reachable (missing voters: {}); restart them, or discard \
-             their data with `rgroups store restore --replace` or `recover --allow-empty`",
-            service.status().names(false)
+        Err(AdminError::NoCopy(id)) => {
+            let missing = service.status().names(false);
+            let missing = if missing.is_empty() { "all" } else { &missing };
+            format!(
+                "no copy of the store {id} is reachable (missing voters: {missing}); restart them, or \
+                 discard their data with `rgroups store restore --replace` or `recover --allow-empty`"
+            )
+        }
+        Err(AdminError::FailedVoter(member)) => format!(
+            "the storage of voter {} has failed, and may hold the most complete copy; free or repair \
+             its disk, or stop the voter if its data is lost for good",
+            Named(Address(member))
         ),
         Err(AdminError::NothingToKeep(id)) => {
             format!("the store to keep, {id}, has no reachable copy or has been replaced")

@@ -30,7 +30,8 @@ fn has_conflict(channel: &Channel) -> bool {
 
 /// Requires that a read fails with an error that names `stores` and the remedy.
 async fn assert_conflict_error(channel: &Channel, stores: [StoreId; 2]) {
-    let error = channel.map::<u32, u32>("m").timeout(secs(1)).get(&1).await.unwrap_err();
+    let error =
+        channel.map::<u32, u32>("m").timeout(secs(1)).get(&1).await.expect_err("the read fails");
     assert_eq!((error.code(), error.may_have_applied()), ("RG0940", false), "{error}");
     for part in [&stores[0].to_string(), &stores[1].to_string(), "rgroups store resolve"] {
         assert!(error.to_string().contains(part), "{error}");
@@ -141,7 +142,7 @@ fn grants_removed_entries_and_restored_data_count_as_writes() {
                     later.map::<u32, u32>("m").clear().await.unwrap();
                 }
                 _ => {
-                    drop(later.restore_store(&mut &backup(&later).await[..], false).await.unwrap())
+                    later.restore_store(&mut &backup(&later).await[..], false).await.unwrap();
                 }
             }
             assert_refused(later.restore_store(&mut &backup(&later).await[..], false).await);

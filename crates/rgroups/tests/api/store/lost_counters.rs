@@ -9,11 +9,11 @@ use rgroups::CoordinationErrorKind::StateLost;
 async fn restored(net: &TestNet) -> Node {
     let settings = |builder| durable(builder).voters(1);
     let mut a = Node::start(net, "A", settings).await;
-    a.counter("saved").set(7).await.unwrap();
+    a.counter("saved").set(7).await.expect("the counter is set");
     let mut backup = Vec::new();
-    a.backup_store(&mut backup).await.unwrap();
-    a.counter("lost").set(7).await.unwrap();
-    a.restore_store(&mut &backup[..], true).await.unwrap();
+    a.backup_store(&mut backup).await.expect("the backup succeeds");
+    a.counter("lost").set(7).await.expect("the counter is set");
+    a.restore_store(&mut &backup[..], true).await.expect("the restore succeeds");
     a.host.crash();
     a.restart(settings).await;
     a

@@ -325,3 +325,65 @@ fn earlier_of_two_stores_in_memory_retires_if_only_the_later_has_a_majority() {
         assert_eq!(retired_value(&later, &a, loser).await, Some(1));
     });
 }
+
+#[test]
+fn restore_that_hangs_on_a_disk_does_not_take_effect_later() {
+    enum Operator {
+        Exits,
+        Retries,
+        TimesOut,
+    }
+    for action in [Operator::Exits, Operator::Retries, Operator::TimesOut] {
+        simulate(async |net| {
+            let [leader, b, c] = replicas(&net, durable).await;
+            let operator = Node::client(&net).await;
+            write(&b, 1, 1).await;
+            let bytes = backup(&operator).await;
+            let restore = async || operator.restore_store(&mut &bytes[..], true).await;
+            leader.host.hang_syncs(true);
+            assert!(tokio::time::timeout(secs(8), restore()).await.is_err());
+            match action {
+                Operator::Exits => operator.leave().await,
+                Operator::Retries => assert!(restore().await.is_ok()),
+                Operator::TimesOut => sleep(secs(115)).await,
+            }
+            sleep(secs(1)).await;
+            write(&b, 1, 2).await;
+            let store = status(&b).id.unwrap();
+
+            leader.host.hang_syncs(false);
+            sleep(secs(3)).await;
+            until(|| all_use(&[&leader, &b, &c], store)).await;
+            assert_eq!(read(&leader, 1).await, Some(2));
+        });
+    }
+}
+
+#[test]
+fn restore_on_a_full_disk_fails_at_once() {
+    simulate(async |net| {
+        let [leader, b, _c] = replicas(&net, durable).await;
+        let bytes = backup(&b).await;
+        leader.host.set_disk_full(true);
+        let began = net.elapsed();
+        assert_refused(b.restore_store(&mut &bytes[..], true).await);
+        assert!(net.elapsed() < began + secs(1));
+    });
+}
+
+#[test]
+fn recovery_is_refused_while_a_voter_with_a_full_disk_runs() {
+    simulate(async |net| {
+        let [a, b, c] = replicas(&net, durable).await;
+        a.host.set_disk_full(true);
+        b.host.set_disk_full(true);
+        until(|| status(&c).failed_replicas.len() == 2).await;
+        sleep(secs(5)).await;
+        assert_refused(c.recover_store(false).await);
+
+        a.host.crash();
+        b.host.crash();
+        sleep(secs(3)).await;
+        c.recover_store(false).await.unwrap();
+    });
+}

@@ -4,7 +4,14 @@ use super::*;
 use crate::simulated::{secs, simulate};
 
 async fn term(channel: &Channel) -> u64 {
-    channel.monitor().report().await.unwrap().store.unwrap().term
+    channel
+        .monitor()
+        .report()
+        .await
+        .expect("the channel is open")
+        .store
+        .expect("it has a store")
+        .term
 }
 
 #[test]
