@@ -23,9 +23,11 @@
 //! }
 //! ```
 
+use crate::copier::{COPY_BELOW, Copier};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::cell::RefCell;
 
 /// The error of a [`Codec`].
 pub type CodecError = Box<dyn std::error::Error + Send + Sync>;
@@ -70,6 +72,9 @@ pub trait Encoder<T>: 'static {
 pub trait Decoder<T>: 'static {
     /// Decodes a value that occupies all of `bytes`, which come from the network.
     ///
+    /// `bytes` may be part of a receive buffer of 256 KiB, which stays allocated while any part of it
+    /// is kept. If the value refers to its input, pass that through [`Raw`] first.
+    ///
     /// # Errors
     /// Fails if the bytes are not an encoding of a `T`.
     fn decode_value(bytes: Bytes) -> Result<T, CodecError>;
@@ -88,6 +93,9 @@ impl<T: DeserializeOwned, C: Codec> Decoder<T> for C {
 }
 
 /// The encoding of a topic of [`Bytes`], which are sent unchanged.
+///
+/// A received value below 32 KiB is copied out of its receive buffer, so keeping it costs its own
+/// size, or 2 KiB if it has at most 512 bytes. A larger value is not copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Raw;
 
@@ -102,7 +110,16 @@ impl Encoder<Bytes> for Raw {
 impl Decoder<Bytes> for Raw {
     #[inline]
     fn decode_value(bytes: Bytes) -> Result<Bytes, CodecError> {
-        Ok(bytes)
+        thread_local! {
+            static COPIER: RefCell<Copier> = RefCell::default();
+        }
+
+        if bytes.len() as u64 >= COPY_BELOW {
+            return Ok(bytes);
+        }
+        // The copier is unavailable while its thread ends.
+        let copy = COPIER.try_with(|copier| copier.borrow_mut().copy(&bytes));
+        Ok(copy.unwrap_or_else(|_| Bytes::copy_from_slice(&bytes)))
     }
 }
 

@@ -84,6 +84,7 @@ mod channel;
 pub mod codec;
 mod config;
 mod coop;
+mod copier;
 mod diag;
 #[cfg(feature = "unstable")]
 pub mod discovery;

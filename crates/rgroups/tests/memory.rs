@@ -1,4 +1,4 @@
-//! The memory that unread messages keep alive is proportional to their credit.
+//! The memory that unread or kept messages occupy is proportional to their size.
 //!
 //! The allocator counts the bytes of all threads, so this binary has only one test.
 
@@ -58,10 +58,64 @@ fn wait_for_unread(channel: &Channel, count: u64) {
 }
 
 #[test]
-fn small_unread_messages_do_not_keep_receive_buffers_alive() {
+fn memory_is_proportional_to_the_messages_that_are_needed() {
+    kept_by_the_application();
+    unread_by_many_subscriptions();
     between_topic_messages();
     between_rpc_responses(Kind::Tcp);
     between_rpc_responses(Kind::Udp);
+}
+
+/// Returns two TCP members whose windows are small.
+fn small_cluster() -> Vec<common::Member> {
+    let config = config(Kind::Tcp)
+        .set("MFC", "max_credits", "600k")
+        .and_then(|config| config.set("STABLE", "max_bytes", "200k"))
+        .expect("valid");
+    cluster(&config, 2)
+}
+
+/// The subscriber keeps one in 100 small messages.
+fn kept_by_the_application() {
+    const COUNT: usize = 60_000;
+    let members = small_cluster();
+    let topic = |index: usize| members[index].ch.topic::<Bytes>("t").with_codec::<Raw>();
+    let mut subscription = topic(1).subscribe();
+    let publisher = topic(0);
+    let publishing = std::thread::spawn(move || {
+        for _ in 0..COUNT {
+            block_on(publisher.publish(&Bytes::from_static(&[7; 700]))).expect("published");
+        }
+    });
+    let mut kept = Vec::new();
+    for number in 0..COUNT {
+        let item = block_on(subscription.next()).expect("open");
+        if number % 100 == 0 {
+            kept.push(item.into_message().expect("a message").value);
+        }
+    }
+    publishing.join().expect("no panic");
+    let with_messages = LIVE_BYTES.load(Relaxed);
+    drop(kept);
+    let held = with_messages.saturating_sub(LIVE_BYTES.load(Relaxed));
+    assert!(held < 4_000_000, "{held} bytes");
+}
+
+/// Each of 500 subscriptions stops after the first of 1,500 messages.
+fn unread_by_many_subscriptions() {
+    let members = small_cluster();
+    let topic = |index: usize| members[index].ch.topic::<u32>("t");
+    let mut subscriptions = Vec::from_iter((0..500).map(|_| topic(1).subscribe()));
+    let before = LIVE_BYTES.load(Relaxed);
+    for number in 0..1_500 {
+        block_on(topic(0).publish(&number)).expect("published");
+    }
+    wait_for_unread(&members[1].ch, 1_500);
+    for subscription in &mut subscriptions {
+        block_on(subscription.next()).expect("open");
+    }
+    let growth = LIVE_BYTES.load(Relaxed).saturating_sub(before);
+    assert!(growth < 8_000_000, "{growth} bytes");
 }
 
 /// The caller uses no named route, and does not read its raw messages.

@@ -13,6 +13,7 @@ const LIBRARY: &[&str] = &[
     "panic",
     "log",
     "watch",
+    "copier",
     "codec",
     "streamable",
     "net",

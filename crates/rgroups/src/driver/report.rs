@@ -179,7 +179,8 @@ pub(crate) fn blocked(
         return;
     }
     if by.contains(&shared.local) {
-        let largest = shared.routes.backlogged().into_iter().max_by_key(|inbox| inbox.unconsumed());
+        let largest =
+            shared.routes.holding_credit().into_iter().max_by_key(|inbox| inbox.unconsumed());
         let why = match largest.map(|inbox| (inbox.unconsumed(), inbox)) {
             None => {
                 "it has no unread events, but is holding messages until a view change, merge or \

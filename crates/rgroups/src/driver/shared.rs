@@ -188,7 +188,7 @@ impl Shared {
     }
 
     pub(crate) fn gauges(&self) -> Gauges {
-        let inboxes = self.routes.backlogged();
+        let inboxes = self.routes.slowest_readers();
         let blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Gauges {
             events_queued: inboxes.iter().map(|inbox| inbox.queued().0).sum(),

@@ -38,7 +38,7 @@ pub(crate) struct Received {
 #[derive(Debug)]
 pub(crate) struct Slots {
     buffers: Box<[BytesMut; MAX_SLOTS]>,
-    copier: super::copier::Copier,
+    copier: crate::copier::Copier,
 }
 
 impl Slots {

@@ -5,7 +5,6 @@
 //! and executes [`RawOp`]s. Only [`Net::wait`] blocks. Socket errors are counted and never fatal.
 
 pub(crate) mod bind;
-mod copier;
 pub(crate) mod faults;
 pub(crate) mod hub;
 pub(crate) mod mmsg;

@@ -124,7 +124,7 @@ pub(crate) struct Streams {
     chunk: BytesMut,
     /// The buffer into which all connections decrypt.
     plaintext: BytesMut,
-    copier: super::copier::Copier,
+    copier: crate::copier::Copier,
     protection: Protection,
     /// The waker that the keyring wakes when it changes. It is subscribed for as long as it exists.
     key_waker: Option<Arc<Waker>>,

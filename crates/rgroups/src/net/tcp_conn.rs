@@ -1,9 +1,9 @@
 //! One TCP connection: its phase, write queue and reads.
 
-use super::copier::Copier;
 use super::throttle::Throttle;
 use super::unsent_limit::UnsentLimit;
 use super::{mmsg, sockopt};
+use crate::copier::Copier;
 use bytes::{Bytes, BytesMut};
 #[cfg(unix)]
 use libc::{EINPROGRESS, ENOBUFS};

@@ -13,7 +13,8 @@ pub use rgroups_core::wire::Flags;
 
 /// An outgoing or received message, addressed to the group or to one member (JGroups `Message`).
 ///
-/// Cloning shares the payload.
+/// Cloning shares the payload. A received payload may be part of a receive buffer of 256 KiB, so copy
+/// a small one that is kept for long.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
     dest: Option<Address>,

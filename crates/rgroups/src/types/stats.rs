@@ -75,12 +75,12 @@ impl Stats {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gauges {
-    /// Messages and RPC requests that the application has not read yet, summed over all readers.
+    /// Messages and RPC requests that the application has not read yet. Of several subscriptions to
+    /// one topic, the slowest counts.
     pub events_queued: u64,
     /// Size of those messages, in bytes.
     pub events_queued_bytes: u64,
     /// Bytes delivered but not yet consumed. Their credit has not been returned to the senders.
-    /// A topic message counts once for each subscription that has not consumed it.
     pub unconsumed_bytes: u64,
     /// Bytes admitted but not yet processed by the driver.
     pub outbound_bytes: u64,

@@ -252,7 +252,7 @@ impl Backpressure {
         let mut waits = waits_in_stack(now, node, pending);
         let blocked =
             shared.commands.with_gate(|gate| self.check_gate(now, node, gate, &mut waits));
-        let inboxes = if waits.is_empty() { Vec::new() } else { shared.routes.backlogged() };
+        let inboxes = if waits.is_empty() { Vec::new() } else { shared.routes.holding_credit() };
         self.update_blocked_gauge(&waits);
 
         let LocalWaits { mut status, readers } = LocalWaits::new(node, &inboxes, &waits);

@@ -37,16 +37,10 @@ impl Reports {
         let mut reports = Vec::new();
         self.probes.retain(|(source, route), probed| {
             // This may include messages that followed the probe, which only understates progress.
-            let mut backlog = routes.backlog(route, |inbox| inbox.backlog_of(*source));
+            let credit = routes.held_credit(route).unwrap_or_default();
+            let mut backlog = credit.of(*source);
             if let (Some(share), (_, true)) = (self.share_of_others, source) {
-                let total = routes.backlog(route, |inbox| {
-                    inbox
-                        .backlog()
-                        .iter()
-                        .filter(|((_, multicast), _)| *multicast)
-                        .map(|(_, weight)| weight)
-                        .sum()
-                });
+                let total = credit.of_multicasts();
                 backlog = backlog.max(total.saturating_sub(share));
             }
             if backlog == 0 || probed.backlog.is_none_or(|earlier| backlog + step <= earlier) {

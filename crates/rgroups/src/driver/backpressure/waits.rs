@@ -69,25 +69,33 @@ pub(super) struct LocalWaits<'a> {
 }
 
 impl<'a> LocalWaits<'a> {
-    /// `inboxes` are all that have unconsumed messages.
+    /// `inboxes` are all that hold credit.
     pub(super) fn new(node: &Node, inboxes: &'a [Arc<Inbox>], waits: &'a Waits) -> Self {
         let stack = node.stack();
         let has_total_order = stack.ask(|reply| Query::Sequencer(reply)).is_some();
         let mut local = Self::default();
-        // The backlog of each route at its slowest reader, and at its slowest blocked reader.
+        // The credit that each route holds, and the backlog of its slowest blocked reader.
         let mut backlogs = VecMap::<Source, BTreeMap<&Route, (u64, u64)>>::new();
+        let mut routes = BTreeSet::new();
         for inbox in inboxes {
+            if routes.insert(&inbox.route) {
+                for (source, weight) in inbox.held_by_route() {
+                    backlogs.entry(source).or_default().insert(&inbox.route, (weight, 0));
+                }
+            }
+            let Some(of_task) = waits.get(&inbox.task()) else { continue };
+            if of_task.values().all(|wait| wait.by.is_empty()) {
+                continue;
+            }
             let backlog = inbox.backlog();
-            let mut senders: Vec<Uuid> = backlog.iter().map(|((member, _), _)| *member).collect();
-            if has_total_order && backlog.iter().any(|((_, multicast), _)| *multicast) {
+            let mut senders: Vec<Uuid> = backlog.keys().map(|(member, _)| *member).collect();
+            if has_total_order && backlog.keys().any(|(_, multicast)| *multicast) {
                 senders = stack.group().members().to_vec();
             }
-            let mut is_blocked = false;
-            for ((route, _), wait) in waits.get(&inbox.task()).into_iter().flatten() {
+            for ((route, _), wait) in of_task {
                 if wait.by.is_empty() || senders.is_empty() {
                     continue;
                 }
-                is_blocked = true;
                 local.readers.push((inbox, wait));
                 local.status.readers.push(BlockedReader {
                     route: inbox.route.clone(),
@@ -98,11 +106,8 @@ impl<'a> LocalWaits<'a> {
             }
             for (source, weight) in backlog {
                 let routes = backlogs.entry(source).or_default();
-                let (all, blocked) = routes.entry(&inbox.route).or_default();
-                *all = weight.max(*all);
-                if is_blocked {
-                    *blocked = weight.max(*blocked);
-                }
+                let (_, blocked) = routes.entry(&inbox.route).or_default();
+                *blocked = weight.max(*blocked);
             }
         }
         let mut blocked_in_order = 0;

@@ -1,12 +1,12 @@
-//! The ordered queue from the driver to one reader.
-//!
-//! Queued messages keep their [receipts](rgroups_core::Receipt), so their senders regain credit
-//! only as the application consumes them. Traffic without flow control has a separate limit.
+//! The state of one reader: its cursor in the queue of its route, and the items that are only its own.
 
-use super::Source;
-use super::item::{Item, SnapshotRequest, batch_weight, singles};
-use super::receipt::{Claim, Reporter, Share};
-use super::stalled_reader::StalledReader;
+use super::backlog_index::Backlog;
+use super::cohort::Retention;
+use super::held_credit::{HeldCredit, subtract};
+use super::item::{Item, SnapshotRequest, source_of};
+use super::queue::{Cursor, MAX_SPARE_ITEMS, Queue, SharedQueue, Taken};
+use super::receipt::{Claim, Reporter};
+use super::{InboxLimits, SnapshotRole, Source};
 use crate::Address;
 use crate::driver::command_queue::Caller;
 #[cfg(test)]
@@ -16,125 +16,49 @@ use crate::driver::task_id::TaskId;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::{Gap, Overflow};
 use rgroups_core::node::send_cost;
-use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
-use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
-use rgroups_core::protocols::reliable::{Nakack4Config, Unicast4Config};
-use rgroups_core::services::rpc::{CallAnswer, Failure};
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
-use rgroups_core::types::capabilities;
-use rgroups_core::wire::Flags;
 use rgroups_core::wire::route::{Route, RouteKind};
-use rgroups_core::{Consumed, Disposition, MessageBatch, Pool, Time, Uuid, VecMap};
+use rgroups_core::{Disposition, Uuid, VecMap};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 
-/// The capacity that an emptied buffer keeps.
-const MAX_SPARE_ITEMS: usize = 64;
 /// The number of consecutive gaps beyond which they are summarized as [`Gap::Separated`].
 const MAX_ADJACENT_GAPS: usize = 64;
+/// A reader stops copying shared messages to its buffer once it has this many. Otherwise the memory of
+/// a backlog would grow with the number of readers.
+const MAX_COPIED_MESSAGES: u64 = 16;
 
-/// The limits that all inboxes of a member share, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct InboxLimits {
-    /// The queued messages without flow control beyond which further ones are dropped.
-    pub(crate) exempt: u64,
-    /// The credit or window of one sender, for multicasts and unicasts together.
-    pub(crate) credit_per_sender: u64,
-    /// A reader reports consumed messages once they total this much, or none are left. It is a
-    /// small fraction of the credit, so that withholding it does not stall a sender.
-    pub(crate) report_threshold: u64,
+#[derive(Debug)]
+enum Phase {
+    /// The member has not started. Contains the waker of the reader.
+    Unbound(Option<Waker>),
+    Subscribed(Cursor),
+    /// The reader is gone.
+    Unsubscribed,
 }
 
-impl InboxLimits {
-    pub(crate) fn new(plan: &StackPlan, exempt: u64) -> Self {
-        let credits = [
-            plan.config::<MfcConfig>().map(|c| c.max_credits.0),
-            plan.config::<UfcConfig>().map(|c| c.max_credits.0),
-        ];
-        let windows = [
-            plan.config::<Nakack4Config>().map(|c| c.capacity_bytes.0),
-            plan.config::<Unicast4Config>().map(|c| c.capacity_bytes.0),
-        ];
-        let all = credits.into_iter().chain(windows).flatten();
-        let thresholds = credits.into_iter().flatten().map(|credit| credit / 16);
-        Self {
-            exempt,
-            credit_per_sender: all.fold(0, u64::saturating_add),
-            report_threshold: thresholds.fold(64_000, u64::min),
-        }
-    }
-
-    /// Returns how much each rgroups sender may queue in reliable messages without flow control,
-    /// even beyond `exempt`. The sender throttles itself before that, so none is dropped.
-    ///
-    /// It may send [`NO_FC_ALLOWANCE`] bytes without flow control, plus one for every four with
-    /// flow control, of which at most twice its credit are unread. The factor is a margin for large
-    /// messages and for those in the sender's own queues.
-    fn reserved_per_sender(&self) -> u64 {
-        self.credit_per_sender.saturating_add(8 * NO_FC_ALLOWANCE)
-    }
-}
-
-/// The part of a subscription in the transfer of a topic's state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SnapshotRole {
-    #[default]
-    None,
-    /// It reads nothing until it has a state. The provider may need credit to reach the request, so
-    /// messages are buffered without theirs, up to [`InboxLimits::exempt`].
-    Requester {
-        /// Whether it was a provider before.
-        has_state: bool,
-    },
-    Provider,
-}
-
-impl SnapshotRole {
-    /// Returns the response to a request, unless this is a provider.
-    fn refusal(self) -> Option<CallAnswer> {
-        match self {
-            Self::None => Some(CallAnswer::NoSuchMethod),
-            Self::Requester { has_state: false } => Some(CallAnswer::Failed(Failure::Overloaded)),
-            Self::Requester { has_state: true } => {
-                Some(CallAnswer::Failed(Failure::MissingFromState))
-            }
-            Self::Provider => None,
-        }
-    }
-
-    fn is_requester(self) -> bool {
-        matches!(self, Self::Requester { .. })
-    }
-}
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
-    items: VecDeque<Item>,
-    /// The number and the weight of the messages in `items`.
-    messages: u64,
-    bytes: u64,
-    /// The part of `bytes` that is exempt from flow control.
-    exempt: u64,
-    /// The part of `exempt` that is reliable, by sender.
-    exempt_reliable: VecMap<Uuid, u64>,
-    /// The weight of the unconsumed messages, whether still queued or not.
+    phase: Phase,
+    /// The items other than messages, each with the position of the message that follows it.
+    items: VecDeque<(u64, Item)>,
+    /// The number and the weight of the RPC requests in `items`.
+    requests: u64,
+    request_bytes: u64,
+    /// The weight of the unconsumed messages that the cursor has passed, and of unconsumed requests.
     backlog: VecMap<Source, u64>,
-    /// The total weight of the consumed messages.
+    /// The total weights that were added to `backlog`, and removed from it.
+    received: u64,
     consumed: u64,
     overflow: Overflow,
     snapshot_role: SnapshotRole,
     /// The members whose requests were refused because this subscription was a requester itself.
     rivals: Vec<Address>,
-    waker: Option<Waker>,
     /// Whether the member has ended.
     ended: bool,
-    /// Set once the reader is gone: the result of all further messages.
-    abandoned: Option<Disposition>,
-    stall: StalledReader,
 }
 
 /// An *inbox*: the unread messages and events of one reader of a route.
@@ -144,8 +68,6 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     /// Set before the first message arrives.
     binding: OnceLock<Binding>,
-    /// The sum of `State::backlog`.
-    unconsumed: AtomicU64,
     /// The [`TaskId`] of the last poll, and whether it returned a message.
     task: AtomicU64,
     is_handling: AtomicBool,
@@ -153,22 +75,42 @@ pub(crate) struct Inbox {
     buffered: [AtomicU64; 2],
 }
 
-/// The member that an inbox belongs to.
+/// The member and the queue that an inbox belongs to.
 #[derive(Debug)]
 pub(super) struct Binding {
-    pub(super) shared: Weak<Shared>,
     pub(super) limits: InboxLimits,
-    /// Distinguishes the inboxes of one route.
-    pub(super) id: u64,
+    id: u64,
+    queue: SharedQueue,
+    pub(super) credit: Arc<HeldCredit>,
+}
+
+/// Totals that change whenever a reader takes or consumes a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The weight of the messages that were returned to the application.
+    read: u64,
+    consumed: u64,
 }
 
 impl Inbox {
     pub(crate) fn new(route: Route) -> Arc<Self> {
+        let state = State {
+            phase: Phase::Unbound(None),
+            items: VecDeque::new(),
+            requests: 0,
+            request_bytes: 0,
+            backlog: VecMap::new(),
+            received: 0,
+            consumed: 0,
+            overflow: Overflow::default(),
+            snapshot_role: SnapshotRole::default(),
+            rivals: Vec::new(),
+            ended: false,
+        };
         Arc::new(Self {
             route,
-            state: Mutex::default(),
+            state: Mutex::new(state),
             binding: OnceLock::new(),
-            unconsumed: 0.into(),
             task: 0.into(),
             is_handling: AtomicBool::new(false),
             buffered: Default::default(),
@@ -179,9 +121,26 @@ impl Inbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns false if the inbox already belongs to a member.
-    pub(super) fn bind(&self, binding: Binding) -> bool {
-        self.binding.set(binding).is_ok()
+    /// Makes this a reader of `queue`. Returns false if the inbox already belongs to a member.
+    pub(super) fn bind(
+        self: &Arc<Self>,
+        id: u64,
+        limits: InboxLimits,
+        queue: &SharedQueue,
+    ) -> bool {
+        let mut state = self.lock();
+        let mut locked = queue.lock();
+        let credit = Arc::clone(&locked.credit);
+        if self.binding.set(Binding { limits, id, queue: queue.clone(), credit }).is_err() {
+            return false;
+        }
+        let retention = state.retention();
+        if let Phase::Unbound(waker) = &mut state.phase {
+            let cursor = locked.join(id, Arc::downgrade(self), retention);
+            locked.replace_waker(&cursor, waker.take());
+            state.phase = Phase::Subscribed(cursor);
+        }
+        true
     }
 
     #[inline]
@@ -193,149 +152,87 @@ impl Inbox {
         self.binding().is_some()
     }
 
-    /// Appends items and wakes the reader.
-    pub(crate) fn push(&self, items: impl IntoIterator<Item = Item>) {
-        if let Some(waker) = self.push_quietly(items) {
-            waker.wake();
-        }
+    /// Returns a number that is unique among the inboxes of a member.
+    pub(crate) fn id(&self) -> u64 {
+        self.binding().map_or(0, |binding| binding.id)
     }
 
-    /// Appends items, and returns the waker of the reader. Waking it may start an RPC handler, so
-    /// the caller must hold no lock by then.
-    #[must_use]
-    pub(super) fn push_quietly(&self, items: impl IntoIterator<Item = Item>) -> Option<Waker> {
-        let mut discarded = Vec::new();
-        let mut state = self.lock();
+    fn shared(&self) -> Option<Arc<Shared>> {
+        self.binding()?.credit.shared.upgrade()
+    }
+
+    /// Locks the queue, if the reader is subscribed. The caller must hold the lock of `phase`.
+    #[inline]
+    fn subscribed<'a>(
+        &self,
+        phase: &'a mut Phase,
+    ) -> Option<(MutexGuard<'_, Queue>, &'a mut Cursor)> {
+        let Phase::Subscribed(cursor) = phase else { return None };
+        Some((self.binding()?.queue.lock(), cursor))
+    }
+
+    /// Appends items and wakes the reader. Messages reach all readers of the route.
+    pub(crate) fn push(&self, items: impl IntoIterator<Item = Item>) {
+        let mut wakers = Wakers::default();
         for item in items {
             match item {
-                Item::Messages(batch, share) => {
-                    let weight = batch_weight(&batch);
-                    self.count(&mut state, (batch.sender(), batch.is_multicast()), weight);
-                    self.admit(&mut state, batch, weight, share, &mut discarded);
+                Item::Messages(batch, _) => {
+                    if let (Some(binding), Some(shared)) = (self.binding(), self.shared()) {
+                        binding.queue.deliver(shared.clock.now(), batch, &mut wakers);
+                    }
                 }
-                // Dropping a state request refuses it.
-                _ if state.abandoned.is_some() => {}
-                Item::Request(request) => {
-                    let weight = send_cost(request.length);
-                    self.count(&mut state, (request.from, request.multicast), weight);
-                    state.append(Item::Request(request), 1, weight);
-                }
-                Item::Gap(gap) => state.append_gap(gap),
-                Item::SnapshotRequest(request) => state.append_snapshot_request(request),
-                item => state.items.push_back(item),
+                item => wakers.extend(self.push_own(item)),
             }
         }
-        #[cfg(test)]
-        if Mutant::ReaderNotWoken.is_active() {
-            return None;
+        wakers.first.into_iter().chain(wakers.others).for_each(Waker::wake);
+    }
+
+    /// Appends an item other than messages, and returns the waker of the reader.
+    fn push_own(&self, item: Item) -> Option<Waker> {
+        let mut state = self.lock();
+        // Dropping a state request refuses it.
+        let (mut queue, cursor) = self.subscribed(&mut state.phase)?;
+        let position = queue.end();
+        let waker = queue.replace_waker(cursor, None);
+        match item {
+            Item::Request(request) => {
+                let source = (request.from, request.multicast);
+                let weight = send_cost(request.length);
+                queue.credit.add(source, weight);
+                queue.update_index(Backlog::Any);
+                queue.update_index(Backlog::WithCredit);
+                state.count(source, weight);
+                state.requests += 1;
+                state.request_bytes += weight;
+                state.items.push_back((position, Item::Request(request)));
+            }
+            Item::Gap(gap) => state.append_gap(position, gap),
+            Item::SnapshotRequest(request) => state.append_snapshot_request(position, request),
+            item => state.items.push_back((position, item)),
         }
-        let waker = if state.items.is_empty() { None } else { state.waker.take() };
-        drop(state);
-        self.release(&mut discarded, Caller::OnlyQueues);
         waker
     }
 
-    fn count(&self, state: &mut State, source: Source, weight: u64) {
-        *state.backlog.entry(source).or_default() += weight;
-        self.unconsumed.fetch_add(weight, Relaxed);
-    }
-
-    /// Queues messages that have been counted, or adds them to `discarded`.
-    fn admit(
-        &self,
-        state: &mut State,
-        batch: MessageBatch,
-        weight: u64,
-        share: Option<Share>,
-        discarded: &mut Vec<Claim>,
-    ) {
-        if let Some(disposition) = state.abandoned {
-            return discard(&batch, share, disposition, discarded);
-        }
-        if !self.applies_backpressure(state) {
-            return self.admit_without_credit(state, batch, share, discarded);
-        }
-        if !has_exempt(&batch) {
-            let count = batch.len();
-            return state.append(Item::Messages(batch, share), count, weight);
-        }
-        for single in singles(batch) {
-            self.admit_within_limit(state, single, share.clone(), discarded);
-        }
-    }
-
-    /// Queues one message, unless it has no flow control and exceeds the limit.
+    /// Records that the newest message of `sender` was dropped. The caller wakes the reader.
     #[cold]
-    fn admit_within_limit(
-        &self,
-        state: &mut State,
-        single: MessageBatch,
-        share: Option<Share>,
-        discarded: &mut Vec<Claim>,
-    ) {
-        let Some(Binding { shared, limits, .. }) = self.binding() else { return };
-        let weight = batch_weight(&single);
-        if !has_exempt(&single) {
-            return state.append(Item::Messages(single, share), 1, weight);
-        }
-        let from = single.sender();
-        let is_reliable = !matches!(&single, MessageBatch::List(list) if list.messages[0].has(Flags::NO_RELIABILITY));
-        let of_sender = state.exempt_reliable.get(&from).copied().unwrap_or(0) + weight;
-        let is_reserved = is_reliable
-            && capabilities::is_rgroups(from)
-            && of_sender <= limits.reserved_per_sender();
-        if state.exempt == 0 || state.exempt + weight <= limits.exempt || is_reserved {
-            state.exempt += weight;
-            if is_reliable {
-                state.exempt_reliable.insert(from, of_sender);
-            }
-            return state.append(Item::Messages(single, share), 1, weight);
-        }
-        // Acknowledgements never cover unreliable messages, so dropping one is not a failure.
-        let mut disposition = Disposition::Handled;
-        if is_reliable {
-            disposition = Disposition::Failed;
-            state.append_overflow(from);
-        }
-        discard(&single, share, disposition, discarded);
-        if let Some(shared) = shared.upgrade() {
-            shared.routes.count_dropped(limits.exempt);
-        }
-    }
-
-    fn applies_backpressure(&self, state: &State) -> bool {
-        let has_room = || self.binding().is_some_and(|b| self.unconsumed() <= b.limits.exempt);
-        let is_buffering = state.snapshot_role.is_requester() && has_room();
-        state.overflow == Overflow::Backpressure && !is_buffering
-    }
-
-    /// Queues messages and returns their credit. Drops the oldest ones if the policy says so.
-    #[inline(never)]
-    fn admit_without_credit(
-        &self,
-        state: &mut State,
-        batch: MessageBatch,
-        share: Option<Share>,
-        discarded: &mut Vec<Claim>,
-    ) {
-        let Some(binding) = self.binding() else { return };
-        for single in singles(batch) {
-            let share = match &share {
-                Some(share) => share.without_credit(),
-                None => Share::new(&binding.shared, single.consumed()[0]).without_credit(),
-            };
-            let weight = batch_weight(&single);
-            state.append(Item::Messages(single, Some(share)), 1, weight);
-            if let Overflow::DropOldest(capacity) = state.overflow
-                && state.messages > capacity.max(1) as u64
-            {
-                state.drop_oldest(discarded);
+    pub(super) fn note_overflow(&self, sender: Uuid) {
+        let mut state = self.lock();
+        let Some((queue, _)) = self.subscribed(&mut state.phase) else { return };
+        let end = queue.end();
+        for (_, item) in state.items.iter_mut().rev().take_while(|(at, _)| *at == end) {
+            let Item::Overflow { from, count } = item else { break };
+            if *from == sender {
+                *count += 1;
+                return;
             }
         }
+        state.items.push_back((end, Item::Overflow { from: sender, count: 1 }));
     }
 
     pub(crate) fn set_overflow(&self, overflow: Overflow) {
-        self.change_policy(|state| state.overflow = overflow);
+        let mut state = self.lock();
+        state.overflow = overflow;
+        self.apply_retention(&mut state);
     }
 
     pub(crate) fn snapshot_role(&self) -> SnapshotRole {
@@ -343,10 +240,18 @@ impl Inbox {
     }
 
     pub(crate) fn set_snapshot_role(&self, role: SnapshotRole) {
-        if role.is_requester() {
-            self.change_policy(|state| state.snapshot_role = role);
-        } else {
-            self.lock().snapshot_role = role;
+        let mut state = self.lock();
+        state.snapshot_role = role;
+        self.apply_retention(&mut state);
+        if !role.is_requester() {
+            return;
+        }
+        for (position, item) in std::mem::take(&mut state.items) {
+            match item {
+                // Otherwise two members that fetch from each other would both wait.
+                Item::SnapshotRequest(request) => state.append_snapshot_request(position, request),
+                item => state.items.push_back((position, item)),
+            }
         }
     }
 
@@ -358,75 +263,105 @@ impl Inbox {
             return false;
         }
         state.snapshot_role = SnapshotRole::Provider;
+        self.apply_retention(&mut state);
         true
     }
 
-    /// Puts items that the reader has taken back at the front.
-    pub(super) fn put_back(&self, mut items: VecDeque<Item>) {
-        self.taken(u64::MAX, u64::MAX);
-        self.change_policy(|state| {
-            items.append(&mut state.items);
-            state.items = items;
-        });
-    }
-
-    /// Applies `change`, and queues all items again.
-    fn change_policy(&self, change: impl FnOnce(&mut State)) {
-        let mut discarded = Vec::new();
-        let mut state = self.lock();
-        change(&mut state);
-        state.reset_totals();
-        for item in std::mem::take(&mut state.items) {
-            match item {
-                Item::Messages(batch, share) => {
-                    let weight = batch_weight(&batch);
-                    self.admit(&mut state, batch, weight, share, &mut discarded);
-                }
-                // Otherwise two members that fetch from each other would both wait.
-                Item::SnapshotRequest(request) => state.append_snapshot_request(request),
-                item => state.items.push_back(item),
-            }
+    /// Tells the queue what to keep for this reader.
+    fn apply_retention(&self, state: &mut State) {
+        let retention = state.retention();
+        if let Some((mut queue, cursor)) = self.subscribed(&mut state.phase)
+            && cursor.retention != retention
+        {
+            skip_dropped(&queue, cursor, &mut state.items);
+            queue.set_retention(cursor, retention);
         }
-        drop(state);
-        self.report(&discarded, Caller::OnlyQueues);
     }
 
     /// Marks the end of the stream and wakes the reader.
     pub(crate) fn end(&self) {
         let mut state = self.lock();
         state.ended = true;
-        let waker = state.waker.take();
+        let waker = match &mut state.phase {
+            Phase::Unbound(waker) => waker.take(),
+            phase => self
+                .subscribed(phase)
+                .and_then(|(mut queue, cursor)| queue.replace_waker(cursor, None)),
+        };
         drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
-    /// Moves queued items to `empty`, or registers `waker`. Returns `Ready` without an item once the
-    /// member has ended.
+    /// Moves the next items to `empty`, or registers `waker`. Returns `Ready` without an item once
+    /// the member has ended.
     pub(super) fn refill(&self, waker: Option<&Waker>, empty: &mut VecDeque<Item>) -> Poll<()> {
-        let mut state = self.lock();
-        if state.items.is_empty() && !state.ended {
-            #[cfg(test)]
-            if Mutant::ReaderRegistersLate.is_active() {
-                drop(state);
-                state = self.lock();
+        empty.shrink_to(MAX_SPARE_ITEMS);
+        let mut guard = self.lock();
+        let state = &mut *guard;
+        let mut subscribed = self.subscribed(&mut state.phase);
+        let mut position = u64::MAX;
+        if let Some((queue, cursor)) = &mut subscribed {
+            skip_dropped(queue, cursor, &mut state.items);
+            position = cursor.position;
+        }
+        let mut messages = 0;
+        let mut bytes = 0;
+        let mut copied = 0;
+        loop {
+            while state.items.front().is_some_and(|(at, _)| *at <= position) {
+                let Some((_, item)) = state.items.pop_front() else { break };
+                if let Item::Request(request) = &item {
+                    let weight = send_cost(request.length);
+                    state.requests -= 1;
+                    state.request_bytes -= weight;
+                    messages += 1;
+                    bytes += weight;
+                }
+                empty.push_back(item);
             }
-            state.waker = waker.cloned();
-            return Poll::Pending;
+            let Some((queue, cursor)) = &mut subscribed else { break };
+            let is_full = match cursor.retention {
+                Retention::Newest(_) => !empty.is_empty(),
+                Retention::WithCredit | Retention::Buffered => copied >= MAX_COPIED_MESSAGES,
+            };
+            if is_full {
+                break;
+            }
+            let Some(Taken { batch, share, weight }) = queue.take(cursor) else { break };
+            position = cursor.position;
+            messages += batch.len() as u64;
+            bytes += weight;
+            if share.is_some() {
+                copied += batch.len() as u64;
+            }
+            *state.backlog.entry(source_of(&batch)).or_default() += weight;
+            state.received += weight;
+            empty.push_back(Item::Messages(batch, share));
         }
-        if let Overflow::DropOldest(_) = state.overflow {
-            // The others stay where they can be dropped.
-            empty.extend(state.remove(0));
-        } else {
-            self.buffered[0].store(state.messages, Relaxed);
-            self.buffered[1].store(state.bytes, Relaxed);
-            state.reset_totals();
-            // Swapping reuses both buffers, unless a backlog has made one large.
-            empty.shrink_to(MAX_SPARE_ITEMS);
-            std::mem::swap(&mut state.items, empty);
+        if let Some((queue, cursor)) = &mut subscribed {
+            queue.commit(cursor);
         }
-        Poll::Ready(())
+        if !empty.is_empty() || state.ended {
+            self.buffered[0].store(messages, Relaxed);
+            self.buffered[1].store(bytes, Relaxed);
+            if state.items.is_empty() {
+                state.items.shrink_to(MAX_SPARE_ITEMS);
+            }
+            return Poll::Ready(());
+        }
+        #[cfg(test)]
+        if Mutant::ReaderRegistersLate.is_active() {
+            drop(subscribed);
+            subscribed = self.subscribed(&mut state.phase);
+        }
+        if let Some((mut queue, cursor)) = subscribed {
+            queue.replace_waker(cursor, waker.cloned());
+        } else if let Phase::Unbound(registered) = &mut state.phase {
+            *registered = waker.cloned();
+        }
+        Poll::Pending
     }
 
     /// Reports the consumption of the claimed messages, and empties `claims`.
@@ -439,23 +374,26 @@ impl Inbox {
     }
 
     fn report(&self, claims: &[Claim], caller: Caller) {
+        let Some(binding) = self.binding() else { return };
         let mut state = self.lock();
         for claim in claims {
             state.consumed += claim.weight;
-            self.unconsumed.fetch_sub(claim.weight, Relaxed);
-            if let Some(backlog) = state.backlog.get_mut(&claim.source()) {
-                *backlog -= claim.weight;
-            }
-            if let (Reporter::Share(share), Disposition::Failed) =
-                (&claim.reporter, claim.consumed.disposition)
-            {
-                share.fail();
+            subtract(&mut state.backlog, claim.source(), claim.weight);
+            match &claim.reporter {
+                Reporter::Share(share) if claim.consumed.disposition == Disposition::Failed => {
+                    share.fail();
+                }
+                Reporter::Share(_) => {}
+                Reporter::Reader | Reporter::Response => {
+                    binding.credit.remove(claim.source(), claim.weight);
+                }
             }
         }
         drop(state);
-        let Some(shared) = self.binding().and_then(|binding| binding.shared.upgrade()) else {
+        if claims.iter().all(|claim| matches!(claim.reporter, Reporter::Share(_))) {
             return;
-        };
+        }
+        let Some(shared) = self.shared() else { return };
         if !self.route.is(RouteKind::Raw) {
             shared.routes.note_progress();
         }
@@ -473,19 +411,36 @@ impl Inbox {
         }
     }
 
-    /// Makes the inbox discard all further messages with this result.
-    pub(super) fn abandon(&self, later: Disposition) {
+    /// Removes the reader from its queue. Its messages there get the result `unread`, and further
+    /// ones the result `later` unless the route has another reader.
+    pub(super) fn unsubscribe(&self, unread: Disposition, later: Disposition) {
         let mut state = self.lock();
-        state.abandoned = Some(later);
-        state.waker = None;
+        let mut waker = None;
+        if let Some((mut queue, cursor)) = self.subscribed(&mut state.phase) {
+            waker = queue.replace_waker(cursor, None);
+            queue.without_readers = later;
+            queue.leave(cursor, unread);
+        }
+        state.phase = Phase::Unsubscribed;
+        drop(state);
+        drop(waker);
+        if let Some(shared) = self.shared() {
+            shared.routes.remove_if_unused(&self.route);
+        }
+    }
+
+    /// Returns the number and the weight of the messages that are kept in the queue for this reader.
+    fn unread_in_queue(&self, state: &mut State) -> (u64, u64) {
+        self.subscribed(&mut state.phase).map_or((0, 0), |(queue, cursor)| queue.unread(cursor))
     }
 
     /// Returns the number and the weight of the messages that the application has not seen.
     pub(crate) fn queued(&self) -> (u64, u64) {
-        let state = self.lock();
+        let mut state = self.lock();
+        let (messages, bytes) = self.unread_in_queue(&mut state);
         (
-            state.messages + self.buffered[0].load(Relaxed),
-            state.bytes + self.buffered[1].load(Relaxed),
+            messages + state.requests + self.buffered[0].load(Relaxed),
+            bytes + state.request_bytes + self.buffered[1].load(Relaxed),
         )
     }
 
@@ -499,26 +454,47 @@ impl Inbox {
 
     /// Returns the weight of the unconsumed messages.
     pub(crate) fn unconsumed(&self) -> u64 {
-        self.unconsumed.load(Relaxed)
+        let mut state = self.lock();
+        let (_, unread) = self.unread_in_queue(&mut state);
+        unread + state.received - state.consumed
     }
 
-    /// Returns the weight of the unconsumed messages of `source` that apply backpressure.
-    pub(crate) fn backlog_of(&self, source: Source) -> u64 {
-        let state = self.lock();
-        if !self.applies_backpressure(&state) {
-            return 0;
+    pub(super) fn has_backlog(&self, kind: Backlog) -> bool {
+        let mut state = self.lock();
+        let has_taken = state.received > state.consumed;
+        let Some((queue, cursor)) = self.subscribed(&mut state.phase) else { return false };
+        let has_backlog = has_taken || queue.next_position(cursor) < queue.end();
+        match kind {
+            Backlog::Any => has_backlog,
+            Backlog::WithCredit => has_backlog && queue.keeps_credit_for(cursor),
         }
-        state.backlog.get(&source).copied().unwrap_or(0)
     }
 
-    /// Returns each [`Inbox::backlog_of`] that is not 0.
-    pub(crate) fn backlog(&self) -> Vec<(Source, u64)> {
-        let state = self.lock();
-        if !self.applies_backpressure(&state) {
-            return Vec::new();
+    /// Returns the weight of the unconsumed messages of each source. It takes time in proportion to
+    /// their number.
+    pub(crate) fn backlog(&self) -> VecMap<Source, u64> {
+        let mut state = self.lock();
+        let mut backlog = state.backlog.clone();
+        if let Some((queue, cursor)) = self.subscribed(&mut state.phase) {
+            queue.add_unread(cursor, &mut backlog);
         }
-        let all = state.backlog.iter().map(|(source, weight)| (*source, *weight));
-        all.filter(|(_, weight)| *weight > 0).collect()
+        backlog
+    }
+
+    /// Returns the credit of each source that all readers of the route hold together.
+    pub(crate) fn held_by_route(&self) -> VecMap<Source, u64> {
+        self.binding().map(|binding| binding.credit.by_source()).unwrap_or_default()
+    }
+
+    #[inline]
+    pub(super) fn route_holds_credit(&self) -> bool {
+        self.binding().is_some_and(|binding| binding.credit.total() > 0)
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let state = self.lock();
+        let unread = state.request_bytes + self.buffered[1].load(Relaxed);
+        Progress { read: state.received - unread, consumed: state.consumed }
     }
 
     #[inline]
@@ -551,80 +527,56 @@ impl Inbox {
         }
     }
 
-    /// Warns if the application has stopped reading, and forgets idle senders.
-    pub(super) fn check(&self, shared: &Shared, now: Time) {
-        let mut state = self.lock();
-        state.backlog.retain(|_, weight| *weight > 0);
-        if self.applies_backpressure(&state) {
-            let progress = (state.consumed, self.unconsumed());
-            state.stall.check(shared, now, progress, || self.describe());
-        }
-    }
-
     /// Panics if a running total is wrong, or the reader has missed a wakeup.
     #[cfg(feature = "testing")]
     pub(super) fn check_invariants(&self, scope: Scope) {
         let route = &self.route;
-        let (_, unread) = self.queued();
-        let state = self.lock();
-        let mut messages = 0;
+        let unconsumed = self.unconsumed();
+        assert!(self.queued().1 <= unconsumed, "unread messages of {route} count as consumed");
+        if scope == Scope::AtRest {
+            assert_eq!(unconsumed, 0, "messages of {route} are unconsumed at rest");
+        }
+        let mut state = self.lock();
+        let mut requests = 0;
         let mut bytes = 0;
-        for item in &state.items {
-            if let Item::Messages(batch, _) = item {
-                messages += batch.len() as u64;
-                bytes += batch_weight(batch);
-            } else if let Item::Request(request) = item {
-                messages += 1;
+        for (_, item) in &state.items {
+            if let Item::Request(request) = item {
+                requests += 1;
                 bytes += send_cost(request.length);
             }
         }
-        assert_eq!(state.messages, messages, "the queued messages of {route} are miscounted");
-        assert_eq!(state.bytes, bytes, "the queued bytes of {route} are miscounted");
-        let exempt_reliable: u64 = state.exempt_reliable.values().sum();
-        let is_nested = exempt_reliable <= state.exempt && state.exempt <= bytes;
-        assert!(is_nested, "the bytes without flow control of {route} are miscounted");
+        let counted = (state.requests, state.request_bytes);
+        assert_eq!(counted, (requests, bytes), "the queued requests of {route} are miscounted");
         let backlog: u64 = state.backlog.values().sum();
-        assert_eq!(self.unconsumed(), backlog, "the backlog of {route} is miscounted");
-        assert!(unread <= backlog, "unread messages of {route} count as consumed");
-        if state.waker.is_some() {
-            assert!(state.items.is_empty() && !state.ended, "the reader was not woken for {route}");
-        }
-        if state.abandoned.is_some() {
-            assert!(state.items.is_empty(), "items of {route} are queued without a reader");
-        }
-        if scope == Scope::AtRest {
-            assert_eq!(backlog, 0, "messages of {route} are unconsumed at rest");
+        let counted = state.received - state.consumed;
+        assert_eq!(counted, backlog, "the backlog of {route} is miscounted");
+        let has_item = !state.items.is_empty() || state.ended;
+        if let Some((queue, cursor)) = self.subscribed(&mut state.phase)
+            && queue.is_sleeping(cursor)
+        {
+            let has_message = cursor.position < queue.end();
+            assert!(!has_item && !has_message, "the reader was not woken for {route}");
         }
     }
 }
 
 impl State {
-    fn append(&mut self, item: Item, messages: usize, weight: u64) {
-        self.messages += messages as u64;
-        self.bytes += weight;
-        self.items.push_back(item);
-    }
-
-    fn remove(&mut self, index: usize) -> Option<Item> {
-        let item = self.items.remove(index)?;
-        if let Item::Messages(batch, _) = &item {
-            self.messages -= batch.len() as u64;
-            self.bytes -= batch_weight(batch);
-        }
-        Some(item)
-    }
-
-    fn reset_totals(&mut self) {
-        self.messages = 0;
-        self.bytes = 0;
-        if std::mem::take(&mut self.exempt) > 0 {
-            self.exempt_reliable.clear();
+    fn retention(&self) -> Retention {
+        match self.overflow {
+            Overflow::DropOldest(capacity) => Retention::Newest(capacity.max(1) as u64),
+            Overflow::Backpressure if self.snapshot_role.is_requester() => Retention::Buffered,
+            Overflow::Backpressure => Retention::WithCredit,
         }
     }
 
-    fn append_snapshot_request(&mut self, request: SnapshotRequest) {
+    fn count(&mut self, source: Source, weight: u64) {
+        *self.backlog.entry(source).or_default() += weight;
+        self.received += weight;
+    }
+
+    fn append_snapshot_request(&mut self, position: u64, request: SnapshotRequest) {
         let Some(refusal) = self.snapshot_role.refusal() else {
-            return self.items.push_back(Item::SnapshotRequest(request));
+            return self.items.push_back((position, Item::SnapshotRequest(request)));
         };
         if self.snapshot_role.is_requester() && !self.rivals.contains(&request.by) {
             self.rivals.push(request.by);
@@ -632,68 +584,46 @@ impl State {
         request.respond(refusal);
     }
 
-    /// Appends a gap, unless the queue already ends with one that says the same.
-    fn append_gap(&mut self, mut gap: Gap) {
+    /// Appends a gap, unless one at the same position says the same.
+    fn append_gap(&mut self, position: u64, mut gap: Gap) {
         let mut adjacent = self.items.iter().rev().map_while(|item| match item {
-            Item::Gap(gap) => Some(gap),
+            (at, Item::Gap(gap)) if *at == position => Some(gap),
             _ => None,
         });
         if adjacent.clone().count() >= MAX_ADJACENT_GAPS {
             gap = Gap::Separated;
         }
         if !adjacent.any(|other| *other == gap) {
-            self.items.push_back(Item::Gap(gap));
+            self.items.push_back((position, Item::Gap(gap)));
         }
     }
+}
 
-    /// Records that the newest message of `sender` was dropped.
-    fn append_overflow(&mut self, sender: Uuid) {
-        for item in self.items.iter_mut().rev() {
-            let Item::Overflow { from, count } = item else { break };
-            if *from == sender {
-                *count += 1;
-                return;
+/// Moves `cursor` past the messages that the queue has dropped for it, and puts a gap in their place.
+#[inline]
+fn skip_dropped(queue: &Queue, cursor: &mut Cursor, items: &mut VecDeque<(u64, Item)>) {
+    let count = queue.next_position(cursor) - cursor.position;
+    if count > 0 {
+        let index = items.partition_point(|(at, _)| *at <= cursor.position);
+        items.insert(index, (cursor.position, Item::Gap(Gap::Overflow { count })));
+        cursor.position += count;
+    }
+}
+
+/// The readers to wake. There is rarely more than one, which needs no allocation.
+#[derive(Default)]
+struct Wakers {
+    first: Option<Waker>,
+    others: Vec<Waker>,
+}
+
+impl Extend<Waker> for Wakers {
+    fn extend<I: IntoIterator<Item = Waker>>(&mut self, wakers: I) {
+        for waker in wakers {
+            match self.first {
+                None => self.first = Some(waker),
+                Some(_) => self.others.push(waker),
             }
         }
-        self.items.push_back(Item::Overflow { from: sender, count: 1 });
-    }
-
-    /// Replaces the oldest message by a gap.
-    fn drop_oldest(&mut self, discarded: &mut Vec<Claim>) {
-        let is_message = |item: &Item| matches!(item, Item::Messages(..));
-        let Some(index) = self.items.iter().position(is_message) else { return };
-        if let Some(Item::Messages(batch, share)) = self.remove(index) {
-            discard(&batch, share, Disposition::Failed, discarded);
-        }
-        match index.checked_sub(1).and_then(|before| self.items.get_mut(before)) {
-            Some(Item::Gap(Gap::Overflow { count })) => *count += 1,
-            _ => self.items.insert(index, Item::Gap(Gap::Overflow { count: 1 })),
-        }
-    }
-}
-
-fn has_exempt(batch: &MessageBatch) -> bool {
-    match batch {
-        MessageBatch::Run(run) => run.account.pool == Pool::Exempt,
-        MessageBatch::List(list) => list.messages.iter().any(|m| m.receipt.pool == Pool::Exempt),
-    }
-}
-
-/// Adds the claims on messages that the application will never see.
-fn discard(
-    batch: &MessageBatch,
-    share: Option<Share>,
-    disposition: Disposition,
-    claims: &mut Vec<Claim>,
-) {
-    let mut weight = batch_weight(batch);
-    for consumed in batch.consumed() {
-        let claim = Claim {
-            consumed: Consumed { disposition, ..consumed },
-            multicast: batch.is_multicast(),
-            weight: std::mem::take(&mut weight),
-            reporter: share.clone().into(),
-        };
-        claim.add_to(claims);
     }
 }

@@ -1,6 +1,7 @@
 //! The entries of an inbox.
 
-use super::receipt::Share;
+use super::Source;
+use super::share::Share;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::driver::work::Job;
@@ -8,7 +9,9 @@ use crate::types::gap::Gap;
 use crate::{Address, Event};
 use rgroups_core::node::send_cost;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Requested, Respond};
-use rgroups_core::{Message, MessageBatch, MessageList, ServiceRequest, Uuid};
+use rgroups_core::types::message_run::Order;
+use rgroups_core::{Message, MessageBatch, MessageList, MessageRun, ServiceRequest, Uuid};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 /// An entry of an inbox.
@@ -112,4 +115,58 @@ pub(super) fn singles(batch: MessageBatch) -> impl Iterator<Item = MessageBatch>
     let MessageList { from, multicast, messages } = batch.into_list();
     let single = move |m| MessageBatch::List(MessageList { from, multicast, messages: vec![m] });
     messages.into_iter().map(single)
+}
+
+pub(super) fn source_of(batch: &MessageBatch) -> Source {
+    (batch.sender(), batch.is_multicast())
+}
+
+/// Returns the messages of `batch` with these indices. The payloads are shared.
+pub(super) fn slice(batch: &MessageBatch, range: Range<usize>) -> MessageBatch {
+    match batch {
+        MessageBatch::Run(run) => {
+            let skipped = range.start as i64;
+            let mut part = MessageRun { payloads: run.payloads[range].into(), ..*run };
+            if let Some((_, first)) = &mut part.numbers {
+                *first = first.wrapping_add(skipped);
+            }
+            if let Order::By { sender_seqno, .. } = &mut part.order {
+                *sender_seqno = sender_seqno.wrapping_add(skipped);
+            }
+            MessageBatch::Run(part)
+        }
+        MessageBatch::List(list) => {
+            let copy = |m: &Message| Message {
+                receipt: m.receipt,
+                ordered: m.ordered.clone(),
+                ..m.clone()
+            };
+            let messages = list.messages[range].iter().map(copy).collect();
+            MessageBatch::List(MessageList { messages, ..*list })
+        }
+    }
+}
+
+/// The maximum number of messages that have one [`Share`].
+const MAX_SHARED_MESSAGES: usize = 64;
+
+/// Divides a batch into the parts that each get a [`Share`]. A part ends once it has `max_weight`.
+pub(super) fn shareable_parts(batch: MessageBatch, max_weight: u64) -> Vec<MessageBatch> {
+    let MessageBatch::Run(run) = &batch else {
+        // A synchronous message must not wait for the later ones of its list.
+        return singles(batch).collect();
+    };
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut weight = 0;
+    for (index, payload) in run.payloads.iter().enumerate() {
+        weight += send_cost(payload.len());
+        let end = index + 1;
+        if weight >= max_weight || end - start == MAX_SHARED_MESSAGES || end == run.len() {
+            parts.push(slice(&batch, start..end));
+            start = end;
+            weight = 0;
+        }
+    }
+    parts
 }

@@ -1,7 +1,8 @@
 //! The reading end of an inbox, which defines when a message is consumed: at the next poll.
 
-use super::item::{Item, position, weight};
-use super::receipt::{Claim, Receipt, Reporter, Share};
+use super::item::{Item, position, shareable_parts, source_of, weight};
+use super::receipt::{Claim, Receipt, Reporter};
+use super::share::Share;
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
 use crate::driver::task_id::TaskId;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use rgroups_core::node::send_cost;
 use rgroups_core::types::message_run::Account;
 use rgroups_core::wire::Payloads;
-use rgroups_core::{Consumed, Disposition, MessageBatch, MessageRun, Pool, Uuid};
+use rgroups_core::{Consumed, Disposition, MessageBatch, MessageList, MessageRun, Pool, Uuid};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -30,7 +31,7 @@ pub(crate) struct Reader {
     /// Items taken from the inbox that have not been read yet.
     ready: VecDeque<Item>,
     /// The unread rest of the current batch.
-    cursor: Cursor,
+    batch: Batch,
     source: Source,
     share: Option<Share>,
     /// See [`Reader::seqno`] and [`Reader::position`].
@@ -46,7 +47,7 @@ pub(crate) struct Reader {
 }
 
 #[derive(Debug)]
-enum Cursor {
+enum Batch {
     Empty,
     List(std::vec::IntoIter<rgroups_core::Message>),
     Run { dest: Option<Address>, account: Account, payloads: <Payloads as IntoIterator>::IntoIter },
@@ -57,7 +58,7 @@ impl Reader {
         Self {
             inbox,
             ready: VecDeque::new(),
-            cursor: Cursor::Empty,
+            batch: Batch::Empty,
             source: (Uuid::new(0, 0), false),
             share: None,
             seqno: None,
@@ -169,17 +170,14 @@ impl Reader {
         &mut self,
         max: usize,
     ) -> Option<(Address, Option<Address>, impl Iterator<Item = Bytes>)> {
-        let Cursor::Run { dest, account, payloads } = &mut self.cursor else { return None };
+        let Batch::Run { dest, account, payloads } = &mut self.batch else { return None };
         let taken = &payloads.as_slice()[..max.min(payloads.len())];
-        let first = taken.first()?;
+        if taken.is_empty() {
+            return None;
+        }
         let count = taken.len();
         let (from, multicast) = self.source;
-        let weight = taken.iter().map(|payload| send_cost(payload.len())).sum();
-        let consumed = Consumed {
-            messages: count as u32,
-            bytes: credit_of(account, taken, weight),
-            ..Consumed::one(from, account.receipt(first))
-        };
+        let (consumed, weight) = claim_on_run(from, account, taken);
         self.inbox.taken(count as u64, weight);
         let share = if count == payloads.len() { self.share.take() } else { self.share.clone() };
         self.held.push(Claim { consumed, multicast, weight, reporter: share.into() });
@@ -193,7 +191,7 @@ impl Reader {
 
     #[inline(never)]
     fn take_from_list(&mut self) -> Option<Delivery> {
-        let Cursor::List(messages) = &mut self.cursor else { return None };
+        let Batch::List(messages) = &mut self.batch else { return None };
         let message = messages.next()?;
         let (from, multicast) = self.source;
         let weight = weight(&message);
@@ -217,11 +215,11 @@ impl Reader {
 
     #[inline(never)]
     fn start(&mut self, batch: MessageBatch, share: Option<Share>) {
-        self.source = (batch.sender(), batch.is_multicast());
+        self.source = source_of(&batch);
         self.share = share;
         self.report_other_segments(segment_of(&batch));
-        self.cursor = match batch {
-            MessageBatch::List(list) => Cursor::List(list.messages.into_iter()),
+        self.batch = match batch {
+            MessageBatch::List(list) => Batch::List(list.messages.into_iter()),
             MessageBatch::Run(run) => {
                 self.seqno = None;
                 self.position = None;
@@ -232,7 +230,7 @@ impl Reader {
                 }
                 let dest = run.to().map(Address);
                 let MessageRun { account, payloads, .. } = run;
-                Cursor::Run { dest, account, payloads: payloads.into_iter() }
+                Batch::Run { dest, account, payloads: payloads.into_iter() }
             }
         };
     }
@@ -271,10 +269,42 @@ impl Reader {
         self.report(Caller::OnlyQueues);
     }
 
-    /// Consumes the held messages, and returns the buffered items to the inbox.
-    pub(crate) fn unread(&mut self) {
+    /// Consumes the held messages, and returns the credit of the buffered ones, which stay unread.
+    /// Buffered state requests return to the inbox.
+    pub(crate) fn suspend(&mut self) {
         self.ack();
-        self.inbox.put_back(std::mem::take(&mut self.ready));
+        let inbox = Arc::clone(&self.inbox);
+        let Some(binding) = inbox.binding() else { return };
+        let (from, multicast) = self.source;
+        match &mut self.batch {
+            Batch::List(rest) if rest.len() > 0 => {
+                let list = MessageList { from, multicast, messages: rest.collect() };
+                self.ready.push_front(Item::Messages(MessageBatch::List(list), self.share.take()));
+            }
+            Batch::Run { account, payloads, .. } if payloads.len() > 0 => {
+                let (consumed, weight) = claim_on_run(from, account, payloads.as_slice());
+                let share = || Share::new(&binding.credit, consumed, multicast, weight);
+                self.share.get_or_insert_with(share).release_credit();
+            }
+            Batch::Empty | Batch::List(_) | Batch::Run { .. } => {}
+        }
+        for item in std::mem::take(&mut self.ready) {
+            match item {
+                Item::Messages(batch, Some(mut share)) => {
+                    share.release_credit();
+                    self.ready.push_back(Item::Messages(batch, Some(share)));
+                }
+                Item::Messages(batch, None) => {
+                    for part in shareable_parts(batch, u64::MAX) {
+                        let mut share = Share::of(&binding.credit, &part);
+                        share.release_credit();
+                        self.ready.push_back(Item::Messages(part, Some(share)));
+                    }
+                }
+                Item::SnapshotRequest(_) => inbox.push([item]),
+                item => self.ready.push_back(item),
+            }
+        }
     }
 
     /// Moves the held messages to a receipt.
@@ -314,6 +344,18 @@ fn segment_of(batch: &MessageBatch) -> u32 {
     }
 }
 
+/// Returns the report and the weight of `payloads`, which must not be empty.
+#[inline]
+fn claim_on_run(from: Uuid, account: &Account, payloads: &[Bytes]) -> (Consumed, u64) {
+    let weight = payloads.iter().map(|payload| send_cost(payload.len())).sum();
+    let consumed = Consumed {
+        messages: payloads.len() as u32,
+        bytes: credit_of(account, payloads, weight),
+        ..Consumed::one(from, account.receipt(&payloads[0]))
+    };
+    (consumed, weight)
+}
+
 /// Returns the credit that `account` charged for `payloads`. Among rgroups members that is usually
 /// their `weight`, which saves a pass over them.
 #[inline]
@@ -326,18 +368,12 @@ fn credit_of(account: &Account, payloads: &[Bytes], weight: u64) -> u64 {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // Only raw messages still reach the inbox afterwards.
-        if let Some(binding) = self.inbox.binding()
-            && let Some(shared) = binding.shared.upgrade()
-        {
-            shared.routes.remove(&self.inbox.route, binding.id);
-        }
+        let mut later = Disposition::NotSubscribed;
         if std::thread::panicking() {
             self.unread_disposition = Disposition::Failed;
-            self.inbox.abandon(Disposition::Failed);
-        } else {
-            self.inbox.abandon(Disposition::NotSubscribed);
+            later = Disposition::Failed;
         }
+        self.inbox.unsubscribe(self.unread_disposition, later);
         // The task may have been cancelled, or have returned an error, while it handled a message.
         self.fail();
         loop {

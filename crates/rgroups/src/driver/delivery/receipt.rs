@@ -1,11 +1,10 @@
 //! Claims: the duty to report the consumption of messages that have left an inbox.
 
+use super::share::Share;
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
-use crate::driver::shared::Shared;
-use rgroups_core::{Consumed, Disposition, Pool};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use rgroups_core::{Consumed, Disposition};
+use std::sync::Arc;
 
 /// One reader's claim on messages of one source.
 #[derive(Debug)]
@@ -28,6 +27,17 @@ pub(super) enum Reporter {
     Response,
 }
 
+impl Reporter {
+    #[inline]
+    fn can_absorb(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Reader, Self::Reader) => true,
+            (Self::Share(share), Self::Share(other)) => share.is_same(other),
+            _ => false,
+        }
+    }
+}
+
 impl From<Option<Share>> for Reporter {
     fn from(share: Option<Share>) -> Self {
         share.map_or(Self::Reader, Self::Share)
@@ -48,66 +58,16 @@ impl Claim {
     #[inline]
     pub(super) fn add_to(self, claims: &mut Vec<Claim>) {
         const RECENT: usize = 8;
-        if let Reporter::Reader = self.reporter {
-            for other in claims.iter_mut().rev().take(RECENT) {
-                if matches!(other.reporter, Reporter::Reader)
-                    && other.multicast == self.multicast
-                    && other.consumed.absorb(&self.consumed)
-                {
-                    other.weight += self.weight;
-                    return;
-                }
+        for other in claims.iter_mut().rev().take(RECENT) {
+            if other.reporter.can_absorb(&self.reporter)
+                && other.multicast == self.multicast
+                && other.consumed.absorb(&self.consumed)
+            {
+                other.weight += self.weight;
+                return;
             }
         }
         claims.push(self);
-    }
-}
-
-/// One of several references to the same messages. They are consumed when the last is dropped.
-#[derive(Clone, Debug)]
-pub(crate) struct Share {
-    acknowledgement: Arc<Report>,
-    /// `None` for a reader that applies no backpressure.
-    _credit: Option<Arc<Report>>,
-}
-
-/// Reports to the stack when it is dropped.
-#[derive(Debug)]
-struct Report {
-    consumed: Consumed,
-    has_failed: AtomicBool,
-    shared: Weak<Shared>,
-}
-
-impl Share {
-    pub(super) fn new(shared: &Weak<Shared>, consumed: Consumed) -> Self {
-        let report = |consumed| {
-            Arc::new(Report { consumed, has_failed: false.into(), shared: shared.clone() })
-        };
-        let acknowledgement =
-            Consumed { pool: Pool::Exempt, epoch: 0, bytes: 0, reassembled: None, ..consumed };
-        let credit = Consumed { rsvp: false, segment_id: 0, ..consumed };
-        Self { acknowledgement: report(acknowledgement), _credit: Some(report(credit)) }
-    }
-
-    pub(super) fn without_credit(&self) -> Self {
-        Self { acknowledgement: Arc::clone(&self.acknowledgement), _credit: None }
-    }
-
-    pub(super) fn fail(&self) {
-        self.acknowledgement.has_failed.store(true, Ordering::Relaxed);
-    }
-}
-
-impl Drop for Report {
-    fn drop(&mut self) {
-        if *self.has_failed.get_mut() {
-            self.consumed.disposition = Disposition::Failed;
-        }
-        if let Some(shared) = self.shared.upgrade() {
-            let threshold = shared.inbox_limits.report_threshold;
-            shared.commands.push_consumed([self.consumed], threshold, Caller::OnlyQueues);
-        }
     }
 }
 

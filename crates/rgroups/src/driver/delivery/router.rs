@@ -1,9 +1,9 @@
-//! Passes delivered messages to the inboxes of their routes.
+//! Passes delivered messages to the queues of their routes.
 
 use super::early_gaps::EarlyGaps;
-use super::item::{Item, singles};
-use super::receipt::Share;
+use super::item::Item;
 use crate::Address;
+use crate::copier::COPY_BELOW;
 use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::streamable::Class;
@@ -19,10 +19,6 @@ use rgroups_core::{Consumed, Disposition, Message, MessageBatch, MessageList, Ti
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
-
-/// A batch that costs less credit is copied out of its receive buffer. A larger one pays for at
-/// least an eighth of the buffer that it keeps alive.
-pub(crate) const COPY_BELOW: u64 = 32 * 1024;
 
 /// The minimum interval of warnings about discarded calls, and about each skipped class.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +41,9 @@ pub(crate) struct Router {
     pub(crate) early_gaps: EarlyGaps,
     /// Whether receive buffers have held messages of named routes.
     has_named_routes: bool,
-    /// The route of the batch that is being delivered, and the readers to wake for it.
+    /// The arrival time and the route of the batch that is being delivered, and the readers to wake
+    /// for it.
+    now: Time,
     key: Vec<u8>,
     wakers: Vec<Waker>,
     next_warning: Time,
@@ -63,6 +61,7 @@ impl Router {
             controls: Vec::new(),
             early_gaps: EarlyGaps::default(),
             has_named_routes: false,
+            now: Time::ZERO,
             key: Vec::new(),
             wakers: Vec::new(),
             next_warning: Time::ZERO,
@@ -75,7 +74,8 @@ impl Router {
     }
 
     #[inline]
-    pub(crate) fn deliver(&mut self, batch: MessageBatch, stats: &mut Stats) {
+    pub(crate) fn deliver(&mut self, now: Time, batch: MessageBatch, stats: &mut Stats) {
+        self.now = now;
         if self.early_gaps.may_affect(&batch) {
             self.split_at_gaps(batch.into_list(), stats);
         } else {
@@ -127,7 +127,7 @@ impl Router {
         stats.msgs_received += batch.len() as u64;
         stats.payload_received += bytes;
         // Other traffic, such as RPC responses, may fill the rest of the buffer.
-        let may_wait = !is_own && self.shared.routes.events.unconsumed() > 0;
+        let may_wait = !is_own && self.shared.routes.events.route_holds_credit();
         if is_small(&batch, bytes) && (self.has_named_routes || may_wait) {
             copy_out(&mut batch, bytes);
         }
@@ -199,7 +199,7 @@ impl Router {
 
     fn deliver_to_readers(&mut self, mut batch: MessageBatch, stats: &mut Stats) {
         let table = self.shared.routes.lock();
-        let Some(readers) = table.readers.get(&self.key[..]) else {
+        let Some(queue) = table.queues.get(&self.key[..]) else {
             drop(table);
             if RouteKind::of(&self.key) == Some(RouteKind::Method) {
                 self.warn_of_discarded_call(batch.sender(), "it has no handler");
@@ -212,22 +212,7 @@ impl Router {
         if is_small(&batch, bytes) {
             copy_out(&mut batch, bytes);
         }
-        if let (1, Some(only)) = (readers.len(), readers.values().next()) {
-            self.wakers.extend(only.push_quietly([Item::Messages(batch, None)]));
-        } else {
-            // A synchronous message must not wait for the later ones of its list.
-            let parts = match batch {
-                MessageBatch::Run(_) => vec![batch],
-                MessageBatch::List(_) => singles(batch).collect(),
-            };
-            for part in parts {
-                let share = Share::new(&Arc::downgrade(&self.shared), part.consumed()[0]);
-                for inbox in readers.values() {
-                    let item = Item::Messages(duplicate(&part), Some(share.clone()));
-                    self.wakers.extend(inbox.push_quietly([item]));
-                }
-            }
-        }
+        queue.deliver(self.now, batch, &mut self.wakers);
         drop(table);
         self.wakers.drain(..).for_each(Waker::wake);
     }
@@ -303,22 +288,6 @@ fn copy_out(batch: &mut MessageBatch, bytes: u64) {
                     *payload = Bytes::copy_from_slice(payload);
                 }
             }
-        }
-    }
-}
-
-/// Copies a batch for a further reader. The payloads are shared.
-fn duplicate(batch: &MessageBatch) -> MessageBatch {
-    match batch {
-        MessageBatch::Run(run) => MessageBatch::Run(run.clone()),
-        MessageBatch::List(list) => {
-            let copy = |m: &Message| Message {
-                receipt: m.receipt,
-                ordered: m.ordered.clone(),
-                ..m.clone()
-            };
-            let messages = list.messages.iter().map(copy).collect();
-            MessageBatch::List(MessageList { messages, ..*list })
         }
     }
 }

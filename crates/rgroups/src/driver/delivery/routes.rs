@@ -1,12 +1,13 @@
-//! The inboxes of a member, by route.
+//! The queues and inboxes of a member, by route.
 
-use super::inbox::Binding;
+use super::backlog_index::{Backlog, BacklogIndex};
+use super::held_credit::HeldCredit;
+use super::queue::SharedQueue;
 use super::{Inbox, Item};
 use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
-use rgroups_core::Time;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{RAW, Route, RouteKind};
@@ -14,12 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
-/// The inboxes of one route, by [`Binding::id`].
-pub(super) type Readers = BTreeMap<u64, Arc<Inbox>>;
-
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    pub(super) readers: BTreeMap<Route, Readers>,
+    /// The queues that have a reader, and that of raw messages.
+    pub(super) queues: BTreeMap<Route, SharedQueue>,
     last_id: u64,
     is_closed: bool,
 }
@@ -30,6 +29,8 @@ pub(crate) struct Routes {
     /// The inbox of raw messages and events, which exists even without a reader.
     pub(crate) events: Arc<Inbox>,
     table: Mutex<Table>,
+    backlogged: BacklogIndex,
+    holding_credit: BacklogIndex,
     /// Whether a backlog has shrunk since the driver last looked.
     has_progress: AtomicBool,
     pub(crate) dropped_over_limit: AtomicU64,
@@ -42,6 +43,8 @@ impl Default for Routes {
         Self {
             events: Inbox::new(RAW.clone()),
             table: Mutex::default(),
+            backlogged: BacklogIndex::new(Backlog::Any),
+            holding_credit: BacklogIndex::new(Backlog::WithCredit),
             has_progress: AtomicBool::new(false),
             dropped_over_limit: 0.into(),
             one_way_calls: 0.into(),
@@ -59,15 +62,18 @@ impl Routes {
         let mut table = shared.routes.lock();
         table.last_id += 1;
         let id = table.last_id;
-        if !inbox.bind(Binding { shared: Arc::downgrade(shared), limits: shared.inbox_limits, id })
-        {
+        let route = &inbox.route;
+        let existing = table.queues.get(route).cloned();
+        let queue = existing.unwrap_or_else(|| SharedQueue::new(shared, route.clone()));
+        if !inbox.bind(id, shared.inbox_limits, &queue) {
             return false;
+        }
+        if queue.lock().has_readers() {
+            table.queues.insert(route.clone(), queue);
         }
         if table.is_closed {
             drop(table);
             inbox.end();
-        } else {
-            table.readers.entry(inbox.route.clone()).or_default().insert(id, Arc::clone(inbox));
         }
         true
     }
@@ -79,51 +85,79 @@ impl Routes {
         inbox
     }
 
-    pub(super) fn remove(&self, route: &Route, id: u64) {
+    /// Removes the queue of a named route if its last reader is gone.
+    pub(super) fn remove_if_unused(&self, route: &Route) {
         let mut table = self.lock();
-        let Some(readers) = table.readers.get_mut(route) else { return };
-        readers.remove(&id);
-        if readers.is_empty() {
-            table.readers.remove(route);
+        let is_unused = table.queues.get(route).is_some_and(|queue| !queue.lock().has_readers());
+        if is_unused && !route.is(RouteKind::Raw) {
+            table.queues.remove(route);
+            self.backlogged.remove_route(route);
+            self.holding_credit.remove_route(route);
         }
         self.note_progress();
     }
 
-    fn select(&self, is_wanted: impl Fn(&Inbox) -> bool) -> Vec<Arc<Inbox>> {
+    pub(super) fn queue(&self, key: &[u8]) -> Option<SharedQueue> {
+        self.lock().queues.get(key).cloned()
+    }
+
+    /// Returns the inboxes of all wanted routes, including the idle ones.
+    fn select(&self, is_wanted: impl Fn(&Route) -> bool) -> Vec<Arc<Inbox>> {
         let table = self.lock();
-        let all = table.readers.values().flat_map(Readers::values);
-        all.filter(|inbox| is_wanted(inbox)).cloned().collect()
+        let wanted = table.queues.iter().filter(|(route, _)| is_wanted(route));
+        wanted.flat_map(|(_, queue)| queue.lock().readers()).collect()
     }
 
     /// Returns the inboxes of the route with this key.
     pub(crate) fn inboxes_of(&self, key: &[u8]) -> Vec<Arc<Inbox>> {
-        self.lock().readers.get(key).into_iter().flat_map(Readers::values).cloned().collect()
+        self.queue(key).map(|queue| queue.lock().readers()).unwrap_or_default()
     }
 
-    /// Returns the inboxes with unconsumed messages.
-    pub(crate) fn backlogged(&self) -> Vec<Arc<Inbox>> {
-        self.select(|inbox| inbox.unconsumed() > 0)
+    pub(super) fn index(&self, kind: Backlog) -> &BacklogIndex {
+        match kind {
+            Backlog::Any => &self.backlogged,
+            Backlog::WithCredit => &self.holding_credit,
+        }
     }
 
-    /// Returns the largest result of `measure` among the inboxes of `route`.
-    pub(crate) fn backlog(&self, route: &Route, measure: impl Fn(&Inbox) -> u64) -> u64 {
-        let table = self.lock();
-        let readers = table.readers.get(route).into_iter().flat_map(Readers::values);
-        readers.map(|inbox| measure(inbox)).max().unwrap_or(0)
+    /// Returns the inboxes whose unconsumed messages hold credit.
+    pub(crate) fn holding_credit(&self) -> Vec<Arc<Inbox>> {
+        self.holding_credit.query(self)
+    }
+
+    /// Returns the inbox with the most unconsumed bytes of each route that has any.
+    pub(crate) fn slowest_readers(&self) -> Vec<Arc<Inbox>> {
+        let mut slowest = BTreeMap::<Route, (u64, Arc<Inbox>)>::new();
+        for inbox in self.backlogged.query(self) {
+            let unconsumed = inbox.unconsumed();
+            if slowest.get(&inbox.route).is_none_or(|(most, _)| unconsumed > *most) {
+                slowest.insert(inbox.route.clone(), (unconsumed, inbox));
+            }
+        }
+        slowest.into_values().map(|(_, inbox)| inbox).collect()
+    }
+
+    /// Returns the credit that the readers of `route` hold, if it has any.
+    pub(crate) fn held_credit(&self, route: &Route) -> Option<Arc<HeldCredit>> {
+        Some(Arc::clone(&self.queue(route.key())?.lock().credit))
     }
 
     /// Returns the `count` topics with the most unconsumed bytes in one inbox, and those amounts.
     pub(crate) fn slowest_topics(&self, count: usize) -> BTreeMap<String, u64> {
-        let table = self.lock();
-        let mut topics = Vec::new();
-        for (route, readers) in &table.readers {
-            if route.is(RouteKind::Topic) {
-                let unconsumed = readers.values().map(|inbox| inbox.unconsumed()).max();
-                topics.push((route, unconsumed.unwrap_or(0)));
-            }
+        let mut slowest = self.slowest_readers();
+        slowest.retain(|inbox| inbox.route.is(RouteKind::Topic));
+        slowest.sort_by_cached_key(|inbox| std::cmp::Reverse(inbox.unconsumed()));
+        let mut topics = BTreeMap::new();
+        for inbox in slowest.iter().take(count) {
+            topics.insert(inbox.route.name(), inbox.unconsumed());
         }
-        topics.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-        topics.into_iter().take(count).map(|(route, bytes)| (route.name(), bytes)).collect()
+        for route in self.lock().queues.keys().filter(|route| route.is(RouteKind::Topic)) {
+            if topics.len() >= count {
+                break;
+            }
+            topics.entry(route.name()).or_default();
+        }
+        topics
     }
 
     pub(crate) fn note_progress(&self) {
@@ -148,26 +182,20 @@ impl Routes {
     #[cold]
     pub(crate) fn report_gap(&self, gap: &Gap) {
         let is_subscription =
-            |inbox: &Inbox| inbox.route.is(RouteKind::Topic) || inbox.route.is(RouteKind::Fork);
+            |route: &Route| route.is(RouteKind::Topic) || route.is(RouteKind::Fork);
         for inbox in self.select(is_subscription) {
             inbox.push([Item::Gap(gap.clone())]);
         }
     }
 
-    /// Warns about readers that have stopped reading.
-    pub(crate) fn check(shared: &Shared, now: Time) {
-        shared.routes.events.check(shared, now);
-        for inbox in shared.routes.select(|inbox| !inbox.route.is(RouteKind::Raw)) {
-            inbox.check(shared, now);
-        }
-    }
-
-    /// Panics if an inbox is inconsistent.
+    /// Panics if a queue or an inbox is inconsistent.
     #[cfg(feature = "testing")]
     pub(crate) fn check_invariants(&self, scope: Scope) {
-        self.events.check_invariants(scope);
-        for inbox in self.select(|inbox| !inbox.route.is(RouteKind::Raw)) {
+        for inbox in self.select(|_| true) {
             inbox.check_invariants(scope);
+        }
+        for queue in self.lock().queues.values() {
+            queue.lock().check_invariants(scope);
         }
     }
 

@@ -22,7 +22,7 @@ use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
 use super::warnings::Warnings;
 use crate::ConnectError;
-use crate::driver::delivery::{Item, Router, Routes};
+use crate::driver::delivery::{Item, Router, StalledReaders};
 use crate::driver::shared::{Blocked, ChannelStatus, Shared};
 use crate::driver::state::StateResponder;
 use crate::log::log;
@@ -131,6 +131,7 @@ pub(crate) struct Member {
     sends: Vec<send::SendRequest>,
     router: Router,
     backpressure: Backpressure,
+    stalled_readers: StalledReaders,
     /// The send queues whose window may have changed, and is therefore published to the channel's
     /// handles after this turn. `max` caches the maximum credit of each queue.
     dirty_queues: Vec<QueueId>,
@@ -183,6 +184,7 @@ impl Member {
             net,
             router: Router::new(Arc::clone(&shared), discard_own),
             backpressure: Backpressure::new(Arc::clone(&shared)),
+            stalled_readers: StalledReaders::default(),
             shared,
             providers,
             budget,
@@ -308,7 +310,7 @@ impl Member {
     fn check_periodically(&mut self, now: Time) {
         self.next_check = now + CHECK_INTERVAL;
         let shared = &self.shared;
-        Routes::check(shared, now);
+        self.stalled_readers.check(shared, now);
         shared.commands.with_gate(|gate| gate.windows.repeat_probes());
         self.backpressure.repeat_status(now, &mut self.node);
     }
@@ -561,7 +563,7 @@ impl Member {
             AppEvent::Deliver(batch) => {
                 #[cfg(feature = "testing")]
                 self.ledger.record_delivery(&batch);
-                self.router.deliver(batch, &mut self.stats);
+                self.router.deliver(now, batch, &mut self.stats);
             }
             AppEvent::Resolved { op, result } => self.resolve(now, op, result),
             AppEvent::Notice(notice) => self.handle_notice(now, notice),

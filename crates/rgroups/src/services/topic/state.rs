@@ -248,9 +248,9 @@ impl<T, C> Subscription<T, C> {
         let shared = channel.shared();
         shared.services.insert(Arc::new(StateService));
         let mut role = RoleAfterFetch(Arc::clone(&inbox), inbox.snapshot_role());
-        self.reader.unread();
         let has_state = role.1 == SnapshotRole::Provider;
         inbox.set_snapshot_role(SnapshotRole::Requester { has_state });
+        self.reader.suspend();
         let deadline = shared.clock.now() + timeout;
         let mut state = None;
         let response = fetch(channel, &inbox, has_state, deadline).await.map_err(error)?;

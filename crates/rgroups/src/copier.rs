@@ -2,6 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 
+/// Received data that is smaller than this is copied before it is kept. Anything larger is at least an
+/// eighth of the buffer that it keeps alive.
+pub(crate) const COPY_BELOW: u64 = 32 * 1024;
+
 /// Copies of up to this many bytes share a chunk.
 const MAX_SHARED: usize = 512;
 /// The size of a chunk, in bytes. One retained message keeps its whole chunk allocated.
@@ -15,17 +19,21 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
+    #[inline]
+    pub(crate) fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.len() > MAX_SHARED {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if !self.chunk.try_reclaim(bytes.len()) {
+            self.chunk = BytesMut::with_capacity(CHUNK);
+        }
+        self.chunk.extend_from_slice(bytes);
+        self.chunk.split().freeze()
+    }
+
     /// Returns a copy of the content of `buffer`, and clears it.
     pub(crate) fn take(&mut self, buffer: &mut BytesMut) -> Bytes {
-        let copy = if buffer.len() > MAX_SHARED {
-            Bytes::copy_from_slice(buffer)
-        } else {
-            if !self.chunk.try_reclaim(buffer.len()) {
-                self.chunk = BytesMut::with_capacity(CHUNK);
-            }
-            self.chunk.extend_from_slice(buffer);
-            self.chunk.split().freeze()
-        };
+        let copy = self.copy(buffer);
         buffer.clear();
         copy
     }
