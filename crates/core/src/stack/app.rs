@@ -49,6 +49,9 @@ pub enum Command {
     /// Reports that named [routes](crate::wire::route::Route) are in use; see
     /// [`Group::uses_routes`](crate::Group::uses_routes).
     UsesRoutes,
+    /// Suspends or resumes merging; see
+    /// [`Group::is_merging_suspended`](crate::Group::is_merging_suspended).
+    SuspendMerging(bool),
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages

@@ -373,6 +373,8 @@ pub struct CreditAccount {
     /// Bytes from the peer that the local application has consumed, but for which this member has
     /// not returned credit yet.
     pub ungranted: u64,
+    /// Whether the peer has requested credit that this member has not granted in full.
+    pub is_peer_waiting: bool,
     /// The maximum credit.
     pub max: u64,
     /// The total cost of the messages sent to the peer since the account was opened.

@@ -37,6 +37,9 @@ pub struct Group {
     /// Whether a blocked route may hold so much of the credit that the others never reach the grant
     /// threshold. If so, a sender requests credit as soon as it lacks it.
     pub uses_routes: bool,
+    /// Whether this member hides its view from other groups, so that none merges with it. Written by
+    /// the admission layer.
+    pub is_merging_suspended: bool,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The application's decoders of Java classes.
@@ -86,6 +89,7 @@ impl Group {
             addresses,
             calls_pending: false,
             uses_routes: false,
+            is_merging_suspended: false,
             wire: crate::wire::Context::default(),
             decoders: &[],
             has_untrusted_sockets: false,
@@ -152,6 +156,7 @@ impl Group {
             GroupChange::ExpireAddresses => self.addresses.expire(),
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::UsesRoutes => self.uses_routes = true,
+            GroupChange::SuspendMerging(suspends) => self.is_merging_suspended = suspends,
             GroupChange::CallsPending(p) => self.calls_pending = p,
         }
     }
@@ -179,6 +184,8 @@ pub enum GroupChange {
     CallsPending(bool),
     /// From the admission layer: sets [`Group::uses_routes`].
     UsesRoutes,
+    /// From the admission layer: sets [`Group::is_merging_suspended`].
+    SuspendMerging(bool),
     /// From the transport: sets [`Group::packet_payload`].
     PacketPayload(usize),
 }

@@ -597,6 +597,7 @@ impl Protocol for Admission {
             Command::AwaitDelivery(op) => self.flush(op, None, false, cx),
             Command::ReaderWaits(waits) => self.reader_waits = waits,
             Command::UsesRoutes => cx.change(GroupChange::UsesRoutes),
+            Command::SuspendMerging(suspends) => cx.change(GroupChange::SuspendMerging(suspends)),
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {

@@ -735,6 +735,7 @@ impl FlowControl {
             waiting: waiting.map(|w| a.cost(w.length)).sum(),
             unconsumed: a.incoming.unconsumed(),
             ungranted: a.incoming.ungranted(),
+            is_peer_waiting: a.incoming.is_requested(),
             max: self.settings.limits.max,
             charged: a.outgoing.charged(),
         }

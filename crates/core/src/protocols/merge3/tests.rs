@@ -53,6 +53,22 @@ fn view_is_announced_periodically() {
 }
 
 #[test]
+fn member_hides_its_view_while_merging_is_suspended() {
+    for multicast in [true, false] {
+        let mut s = member(Merge3Config { multicast, ..Merge3Config::default() });
+        s.stack.inject_change(crate::GroupChange::SuspendMerging(true));
+        s.arrive(3, info(&view(7, &[3])));
+        s.arrive(3, message(None, Merge3Header::ViewRequest, Body::Empty).wire);
+        s.run(Duration::from_secs(60));
+        assert_eq!(kinds(&s.sent()), [""; 0]);
+
+        s.stack.inject_change(crate::GroupChange::SuspendMerging(false));
+        s.run(Duration::from_secs(60));
+        assert!(kinds(&s.sent()).contains(&"info"));
+    }
+}
+
+#[test]
 fn reply_to_differing_view_is_rate_limited() {
     let mut s = member(Merge3Config::default());
     s.arrive(3, info(&view(7, &[3])));

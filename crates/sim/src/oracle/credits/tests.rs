@@ -17,6 +17,7 @@ fn account(peer: Incarnation) -> CreditAccount {
         waiting: 0,
         unconsumed: 0,
         ungranted: 0,
+        is_peer_waiting: false,
         max: 1_000,
         charged: 0,
     }

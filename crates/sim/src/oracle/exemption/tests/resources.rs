@@ -75,6 +75,7 @@ pub(super) fn lost_grant_covers_the_deficit(excused: bool) -> Run {
                 waiting: 0,
                 unconsumed: 0,
                 ungranted: 0,
+                is_peer_waiting: false,
                 max: 1_000,
                 charged: 0,
             });
