@@ -125,8 +125,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The process {{ $labels.instance }} runs, but its member of cluster {{ $labels.group }} has stopped
-          description: Its log gives the reason, such as an eviction. Restart the process.
+          summary: The process {{ $labels.instance }} runs, but its member of cluster {{ $labels.group }} has stopped or is stuck
+          description: Its log gives the reason, such as an eviction or a stuck reader. Restart the process.
 
       - alert: RgroupsCertificateExpiring
         expr: rgroups_certificate_renewal_overdue == 1

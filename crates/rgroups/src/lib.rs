@@ -166,7 +166,7 @@ pub use types::config_report::Location;
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::config_report::{Diagnostic, Severity};
 #[cfg(feature = "unstable")]
-pub use types::member_report::{Directions, PeerReport, StoreReport};
+pub use types::member_report::{Directions, PeerReport, StoreReport, TopicReport};
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::member_report::{MemberReport, Removal, ViewChange};
 #[cfg_attr(feature = "unstable", visibility::make(pub))]

@@ -26,6 +26,8 @@ pub(crate) struct Snapshot {
     pub(super) groups: Vec<Group>,
     pub(super) members: Vec<Member>,
     pub(super) topics: Vec<Topic>,
+    /// Whether the cluster has further topics.
+    pub(super) topics_truncated: bool,
     pub(super) removed: Vec<Removed>,
     /// Newest first.
     pub(super) timeline: Vec<Change>,
@@ -172,6 +174,7 @@ impl Snapshot {
         let disagreement = (agreement != Agreement::Agreed).then(|| headline.clone());
         let (timeline, mut removed) = timeline::build(views, &names);
         removed.retain(|removed| members.iter().all(|member| member.id != removed.id));
+        let (topics, topics_truncated) = topics::build(views, &members);
         Self {
             schema: 1,
             ts: output::timestamp(),
@@ -184,7 +187,8 @@ impl Snapshot {
                 .chain(store_conflict(views))
                 .collect(),
             groups,
-            topics: topics::build(views, &members),
+            topics,
+            topics_truncated,
             members,
             removed,
             timeline,

@@ -84,16 +84,26 @@ fn row(snapshot: &Snapshot, member: &Member) -> [String; 11] {
 
 fn topic_table(snapshot: &Snapshot) -> Vec<String> {
     let name = |index: usize| snapshot.members[index].name.clone();
-    let mut rows = vec![["TOPIC", "SLOWEST", "UNREAD", "SUBSCRIBERS"].map(str::to_owned)];
+    let mut rows = vec![["TOPIC", "SLOWEST", "UNREAD", "OLDEST", "SUBSCRIBERS"].map(str::to_owned)];
     for topic in &snapshot.topics {
+        let mut subscribers = list(topic.subscribers.iter().copied().map(name));
+        if topic.subscribers_truncated {
+            subscribers.push_str(" and possibly others");
+        }
         rows.push([
             topic.name.clone(),
             topic.slowest.map_or_else(|| "-".to_owned(), name),
             format!("{} kB", topic.unread_bytes / 1_000),
-            list(topic.subscribers.iter().copied().map(name)),
+            format!("{} s", topic.oldest_unread_s),
+            subscribers,
         ]);
     }
-    table(rows)
+    let mut lines = table(rows);
+    if snapshot.topics_truncated {
+        let count = snapshot.topics.len();
+        lines.push(format!("Only the {count} topics with the oldest unread messages are listed."));
+    }
+    lines
 }
 
 /// Returns the unit, in seconds, to which an uptime is rounded down.

@@ -241,5 +241,32 @@ fn status_names_the_slowest_subscriber_among_many_topics() {
     let lines = start_text(&net, &["status", "demo"]).wait(TIMEOUT).stdout;
     let header = lines.iter().position(|line| line.starts_with("TOPIC")).expect("a table");
     let first: Vec<&str> = lines[header + 1].split_whitespace().collect();
-    assert_eq!(first.join(" "), "orders C 5 kB B, C");
+    assert_eq!(first[..4].join(" "), "orders C 5 kB");
+    assert!(first[4].parse::<u64>().is_ok(), "{first:?}");
+    assert_eq!(first[5..].join(" "), "s B, C");
+    assert!(lines.iter().any(|line| line.starts_with("Only the 32 topics")), "{lines:?}");
+}
+
+#[test]
+fn status_lists_the_subscribers_that_have_many_other_topics() {
+    let net = Net::udp(RGROUPS);
+    let join = |name| block_on(builder(&net, name).join("demo")).unwrap();
+    let name = |number: usize| format!("{number:04}");
+    let b = join("B");
+    let _unread = [69, 2_999].map(|number| {
+        let topic = b.topic::<()>(&name(number));
+        let subscription = topic.subscribe();
+        block_on(topic.publish(&())).unwrap();
+        subscription
+    });
+    let mut idle = Vec::new();
+    for (member, topics) in [(join("C"), 70), (join("D"), 3_000)] {
+        idle.extend((0..topics).map(|number| member.topic::<()>(&name(number)).subscribe()));
+    }
+
+    let lines = start_text(&net, &["status", "demo"]).wait(TIMEOUT).stdout;
+    for (topic, subscribers) in [("0069", " B, C, D"), ("2999", " B and possibly others")] {
+        let row = lines.iter().find(|line| line.starts_with(topic)).expect("a row");
+        assert!(row.trim_end().ends_with(subscribers), "{row}");
+    }
 }

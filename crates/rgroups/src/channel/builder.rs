@@ -38,6 +38,8 @@ const CLUSTER_NAME_LIMIT: usize = 32_767;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default of [`ChannelBuilder::inbound_limit`].
 const INBOUND_LIMIT: u64 = 64_000_000;
+/// Default of [`ChannelBuilder::stuck_reader_timeout`].
+const STUCK_READER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default of [`ChannelBuilder::memory_budget`].
 const MEMORY_BUDGET: u64 = 1_000_000_000;
 
@@ -164,6 +166,7 @@ pub struct ChannelBuilder {
     discard_own: bool,
     decoders: &'static [Decoder],
     inbound_limit: u64,
+    stuck_reader_timeout: Option<Duration>,
     memory_budget: u64,
 }
 
@@ -181,6 +184,7 @@ impl ChannelBuilder {
             discard_own: false,
             decoders: &[],
             inbound_limit: INBOUND_LIMIT,
+            stuck_reader_timeout: Some(STUCK_READER_TIMEOUT),
             memory_budget: MEMORY_BUDGET,
         }
     }
@@ -262,6 +266,17 @@ impl ChannelBuilder {
     /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
+        self
+    }
+
+    /// Sets how long a reader may make no progress before the member reports
+    /// [`NotReady::ReaderStuck`](crate::NotReady::ReaderStuck) and fails its liveness check. That
+    /// happens only while a sender waits for the reader's credit. Default: 60 s. `None` turns the
+    /// check off.
+    ///
+    /// Choose a time that exceeds the longest in which the application handles one message or batch.
+    pub fn stuck_reader_timeout(mut self, timeout: Option<Duration>) -> Self {
+        self.stuck_reader_timeout = timeout;
         self
     }
 
@@ -557,6 +572,7 @@ impl ChannelBuilder {
             routes: Routes::default(),
             size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
             inbox_limits: InboxLimits::new(self.config.plan(), self.inbound_limit),
+            stuck_reader_timeout: self.stuck_reader_timeout,
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
             undelivered: std::sync::OnceLock::new(),
@@ -574,6 +590,7 @@ impl ChannelBuilder {
             lacks_quorum: false.into(),
             tasks,
             work: Arc::default(),
+            store_waits: Default::default(),
         });
         Routes::add(&shared, &shared.routes.events);
         let is_exposed = simulation.is_none() && !net.local_addr().ip().is_loopback();

@@ -243,6 +243,7 @@ mod tests {
             routes: Routes::default(),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
             inbox_limits: InboxLimits { exempt: 1000, credit_per_sender: 0, report_threshold },
+            stuck_reader_timeout: None,
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
             eviction: Default::default(),
@@ -260,6 +261,7 @@ mod tests {
             lacks_quorum: false.into(),
             tasks: Spawner::Fallback,
             work: Arc::default(),
+            store_waits: Default::default(),
         };
         let shared = Arc::new(shared);
         Routes::add(&shared, &shared.routes.events);

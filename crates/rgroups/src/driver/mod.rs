@@ -36,6 +36,7 @@ pub(crate) mod thread;
 mod timer_deferral;
 pub(crate) mod timings;
 mod transfers;
+pub(crate) mod waiting_tasks;
 mod warnings;
 pub(crate) mod work;
 

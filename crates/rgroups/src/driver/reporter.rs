@@ -4,15 +4,20 @@ use super::history::History;
 use super::report::inspect;
 use super::shared::Shared;
 use crate::log::log;
-use crate::types::member_report::{Directions, MemberReport, NotReady, PeerReport};
+use crate::types::member_report::{
+    Directions, MemberReport, NotReady, PeerReport, TopicReport, topic_hash,
+};
 use crate::{Address, Credit, Inspection, Removal, View, ViewChange};
 use rgroups_core::node::Node;
 use rgroups_core::protocols::gms::Departing;
 use rgroups_core::{Evidence, Suspicion, Time, VecMap};
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_PEERS: usize = 256;
 const MAX_TOPICS: usize = 32;
+/// The hashes take 5 bytes each.
+const MAX_TOPIC_HASHES: usize = 2048;
 /// A peer blocks multicasts once its credit is below the maximum divided by this.
 const LOW_CREDIT_DIVISOR: u64 = 16;
 /// The number of members, from the oldest, that send their whole history to observers.
@@ -80,13 +85,14 @@ impl Reporter {
         };
         let conditions = [
             (shared.work.is_draining() || !shared.commands.is_open(), NotReady::ShuttingDown),
-            (self.is_rejoining, NotReady::Rejoining),
+            (self.is_rejoining || node.stack().group().is_merging_suspended, NotReady::Rejoining),
             (is_fetching_state, NotReady::AwaitingState),
         ];
         let accounts = inspection.multicast_credits.iter().chain(&inspection.unicast_credits);
         let unconsumed: u64 = accounts.map(|account| account.unconsumed).sum();
         let history: Vec<ViewChange> = self.history.changes().cloned().collect();
         let name = |member| Some((member, shared.name_of(member)?.to_string()));
+        let backlogs = shared.routes.topic_backlogs(now);
         let mut report = MemberReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime: now.since(Time::ZERO),
@@ -100,7 +106,10 @@ impl Reporter {
             suspicions: self.suspicions,
             blocked: stats.blocked_on_credits,
             unread_bytes: unconsumed.max(sum("CHANNEL", "unconsumed_bytes")),
-            topics: shared.routes.slowest_topics(MAX_TOPICS),
+            backlogged_topics: backlogs.len() as u64,
+            topics: worst_topics(shared, backlogs),
+            topic_count: shared.routes.topic_count(),
+            topic_hashes: Vec::new(),
             max_credit: inspection.multicast_credits.iter().map(|account| account.max).max(),
             peers: peers(node, &inspection),
             names: mentioned(&history).into_iter().filter_map(name).collect(),
@@ -109,6 +118,30 @@ impl Reporter {
         };
         shared.services.all().iter().for_each(|service| service.report(shared, &mut report));
         report
+    }
+}
+
+/// Returns the worst of `backlogs`, followed by idle topics while there is room.
+fn worst_topics(
+    shared: &Shared,
+    backlogs: BTreeMap<String, TopicReport>,
+) -> BTreeMap<String, TopicReport> {
+    let mut worst = Vec::from_iter(backlogs);
+    worst.sort_by_key(|(_, topic)| Reverse(topic.severity()));
+    let mut topics: BTreeMap<_, _> = worst.into_iter().take(MAX_TOPICS).collect();
+    for name in shared.routes.topic_names(MAX_TOPICS) {
+        if topics.len() < MAX_TOPICS {
+            topics.entry(name).or_default();
+        }
+    }
+    topics
+}
+
+/// Lets an observer find this member's subscriptions to the topics that only other members list.
+pub(super) fn add_topic_hashes(shared: &Shared, report: &mut MemberReport) {
+    if report.topic_count > report.topics.len() as u64 {
+        let names = shared.routes.topic_names(MAX_TOPIC_HASHES);
+        report.topic_hashes = names.iter().map(|name| topic_hash(name)).collect();
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Services;
 use super::runtime::{Clock, Spawner};
+use super::waiting_tasks::WaitingTasks;
 use super::work::Work;
 use crate::driver::command_queue::CommandQueue;
 use crate::driver::delivery::{InboxLimits, Routes};
@@ -85,6 +86,8 @@ pub(crate) struct Shared {
     pub(crate) routes: Routes,
     pub(crate) size_limits: SizeLimits,
     pub(crate) inbox_limits: InboxLimits,
+    /// See [`ChannelBuilder::stuck_reader_timeout`](crate::ChannelBuilder::stuck_reader_timeout).
+    pub(crate) stuck_reader_timeout: Option<std::time::Duration>,
     /// A description of where discovery searches for members, for the log.
     pub(crate) discovery_targets: String,
     /// The IP address at which other members reach the transport.
@@ -115,6 +118,8 @@ pub(crate) struct Shared {
     pub(crate) lacks_quorum: AtomicBool,
     pub(crate) tasks: Spawner,
     pub(crate) work: Arc<Work>,
+    /// The tasks that wait for the store.
+    pub(crate) store_waits: WaitingTasks,
 }
 
 /// The state of the STATE_SOCK listener.
@@ -169,6 +174,12 @@ impl Shared {
         if !self.services.all().iter().any(|service| service.delays_leave(self, timeout)) {
             self.commands.close();
         }
+    }
+
+    /// Records that the current task waits for the store, until the guard is dropped.
+    #[cfg(feature = "store")]
+    pub(crate) fn wait_for_store(&self) -> super::waiting_tasks::WaitGuard<'_> {
+        self.store_waits.begin(self.commands.next_op())
     }
 
     /// Fails if sends require a quorum, and the store has none.

@@ -491,6 +491,18 @@ pub const ALL: &[Code] = &[
         "register a decoder that reads exactly what the writeTo method of the class writes",
     ),
     code(
+        "RG0453",
+        None,
+        "a subscription with Overflow::CutOff was not read, and drops its messages until it is",
+        "find what its task waits for, or give Overflow::CutOff a longer time",
+    ),
+    code(
+        "RG0454",
+        None,
+        "the member was excluded while its application was not reading, and stays out until it reads",
+        "find what the reader that RG0437 names waits for, or restart the process",
+    ),
+    code(
         "RG0500",
         None,
         "the member is reachable from other hosts without authentication or encryption",

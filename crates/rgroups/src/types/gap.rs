@@ -3,6 +3,7 @@
 use super::names::Named;
 use crate::types::diagnose::readable_debug;
 use crate::{Address, Diagnose};
+use std::time::Duration;
 
 /// The reason why a subscription may have missed messages at this position in its stream.
 ///
@@ -51,6 +52,10 @@ pub enum Gap {
         /// The decoding error.
         reason: String,
     },
+    /// The subscription made no progress for the time of [`Overflow::CutOff`]. Its unread messages,
+    /// and those that arrived until this poll, were dropped.
+    #[error("messages may be missing: the subscription was cut off because it was not read")]
+    CutOff,
 }
 
 readable_debug!(Gap);
@@ -75,4 +80,14 @@ pub enum Overflow {
     /// them. Older ones are replaced by [`Gap::Overflow`], and count as failed for synchronous
     /// publishers and flushes.
     DropOldest(usize),
+    /// The publishers wait for a slow reader, but not for one that is stuck.
+    ///
+    /// A subscription is *cut off* if it has unconsumed messages, and has neither yielded nor consumed
+    /// one for this long. That is checked once a second. All its unconsumed messages then count as
+    /// failed and return their credit, including the one being handled and deferred ones. So do further
+    /// messages, until the next poll yields [`Gap::CutOff`]. The member logs `RG0453`.
+    ///
+    /// The time does not run while the task that reads the subscription waits in an operation of its
+    /// channel, such as a publish, an RPC or a lock request.
+    CutOff(Duration),
 }

@@ -41,10 +41,20 @@ pub struct MemberReport {
     pub blocked: Duration,
     /// Payload bytes that were delivered and that the application has not consumed.
     pub unread_bytes: u64,
-    /// The topics to which this member subscribes, each with the bytes that its slowest subscription
-    /// has not consumed. Only the 32 topics with the most such bytes are listed.
+    /// Up to 32 topics to which this member subscribes: those with the highest
+    /// [severity](TopicReport::severity).
     #[serde(skip_serializing_if = "is_default")]
-    pub topics: BTreeMap<String, u64>,
+    pub topics: BTreeMap<String, TopicReport>,
+    /// The number of topics to which this member subscribes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub topic_count: u64,
+    /// The number of those topics that have unconsumed messages.
+    #[serde(skip_serializing_if = "is_default")]
+    pub backlogged_topics: u64,
+    /// The 32-bit FNV-1a hashes of up to 2,048 names of those topics, if `topics` lacks some and the
+    /// report is for an observer. See [`MemberReport::subscribes_to`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub topic_hashes: Vec<u32>,
     /// The multicast credit that each member grants at most, in bytes; `None` without MFC.
     pub max_credit: Option<u64>,
     /// This member's relation to each member of its view, including itself. At most 256 are listed,
@@ -54,6 +64,32 @@ pub struct MemberReport {
     pub history: Vec<ViewChange>,
     /// The known names of the members in `history`.
     pub names: BTreeMap<Address, String>,
+}
+
+/// The backlog of a topic at one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicReport {
+    /// The bytes that the slowest subscription has not consumed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unread_bytes: u64,
+    /// The time since the arrival of the oldest message that a subscription is handling or has not
+    /// read; zero if there is none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub oldest_unread: Duration,
+}
+
+impl TopicReport {
+    /// Returns a key that orders backlogs by their age in whole seconds, and then by their size.
+    pub fn severity(&self) -> (u64, u64) {
+        (self.oldest_unread.as_secs(), self.unread_bytes)
+    }
+}
+
+/// Returns the 32-bit FNV-1a hash of a topic's name.
+pub(crate) fn topic_hash(name: &str) -> u32 {
+    name.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
 /// A pair of counters.
@@ -98,6 +134,9 @@ pub struct StoreReport {
     pub target_voters: u32,
     /// Whether this member is a voter.
     pub is_voter: bool,
+    /// Whether this member is a replica without a data directory.
+    #[serde(default)]
+    pub is_in_memory: bool,
     /// Whether this member is the store's leader.
     pub is_leader: bool,
     /// How often this member has moved to another store, which may lack acknowledged updates.
@@ -240,6 +279,14 @@ pub enum NotReady {
     StorageFailed,
     /// The member is a replica of the store, and a sync takes more than ten election timeouts.
     StorageStalled,
+    /// A reader has made no progress for
+    /// [`stuck_reader_timeout`](crate::ChannelBuilder::stuck_reader_timeout), and a sender waits for
+    /// its credit or has had the member excluded. The member is not live, unless it is a voter without
+    /// a data directory: restarting all of those would erase the store.
+    ///
+    /// A reader is exempt while its task waits in an operation of the channel, and if its
+    /// [`Overflow`](crate::topic::Overflow) policy drops messages.
+    ReaderStuck,
     /// A reason that a later version has reported.
     #[serde(other)]
     Other,
@@ -259,12 +306,31 @@ impl fmt::Display for NotReady {
             Self::RuntimeShutDown => "handler runtime shut down",
             Self::StorageFailed => "storage failed",
             Self::StorageStalled => "storage stalled",
+            Self::ReaderStuck => "reader stuck",
             Self::Other => "not ready",
         })
     }
 }
 
 impl MemberReport {
+    /// Returns whether the member subscribes to the topic `name`, or `None` if it has too many topics
+    /// to tell. A collision of hashes causes a false `true` for less than one name in a million.
+    #[cfg(feature = "unstable")]
+    pub fn subscribes_to(&self, name: &str) -> Option<bool> {
+        if self.topics.contains_key(name) || self.topic_hashes.contains(&topic_hash(name)) {
+            return Some(true);
+        }
+        let known = self.topics.len().max(self.topic_hashes.len()) as u64;
+        (known >= self.topic_count).then_some(false)
+    }
+
+    /// Returns false if a restart is the likely remedy for the member's state.
+    pub(crate) fn is_live(&self) -> bool {
+        let is_volatile_voter =
+            self.store.is_some_and(|store| store.is_voter && store.is_in_memory);
+        is_volatile_voter || !self.not_ready.contains(&NotReady::ReaderStuck)
+    }
+
     /// Encodes the report as CBOR. Drops the oldest history until it has at most `limit` bytes.
     pub(crate) fn encode(mut self, limit: usize) -> Option<Vec<u8>> {
         loop {
@@ -308,16 +374,18 @@ mod tests {
     const VECTOR: &str = r#"{
         "version": "0.1.0", "uptime": {"secs": 1, "nanos": 2}, "protocols": ["UDP"],
         "not_ready": ["stopped", "unresponsive", "shutting_down", "rejoining", "awaiting_state",
-            "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled"],
+            "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled", "reader_stuck"],
         "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
             "verified_index": 3, "corrupt_replicas": 1, "disputed_replicas": 2,
-            "has_conflict": true,
+            "has_conflict": true, "is_in_memory": true,
             "target_voters": 5, "is_voter": true, "is_leader": false, "state_losses": 2, "bytes": 4,
             "quota": 6, "term": 7, "log_index": 8, "pending_requests": 9, "locks_held": 10,
             "locks_lost": 11},
         "multicasts": {"sent": 1, "received": 2}, "unicasts": {"sent": 3, "received": 4},
         "bytes": {"sent": 5, "received": 6}, "retransmit_requests": {"sent": 7, "received": 8},
         "retransmissions": 9, "suspicions": 10, "blocked": {"secs": 3, "nanos": 4},
+        "topics": {"t": {"unread_bytes": 1, "oldest_unread": {"secs": 2, "nanos": 3}}},
+        "topic_count": 40, "backlogged_topics": 1, "topic_hashes": [4],
         "unread_bytes": 11, "max_credit": 12, "names": {M: "A"},
         "peers": [{"peer": M, "credit": 1, "is_blocking": true, "undelivered": 2,
             "is_suspected": true}],
@@ -338,6 +406,11 @@ mod tests {
         for (field, value) in expected {
             assert_eq!(actual[&field], value, "{field}");
         }
+    }
+
+    #[test]
+    fn topic_hash_is_fnv_1a() {
+        assert_eq!(["", "a", "foobar"].map(topic_hash), [0x811c_9dc5, 0xe40c_292c, 0xbf9c_f968]);
     }
 
     #[test]

@@ -139,12 +139,14 @@ function drawMembers() {
 }
 
 function drawTopics() {
-  const columns = [['Topic'], ['Slowest subscriber'], ['Unread', 'number'], ['Subscribers', 'wrap secondary']];
+  const columns = [['Topic'], ['Slowest subscriber'], ['Unread', 'number'], ['Oldest unread', 'number'], ['Subscribers', 'wrap secondary']];
   const row = topic => {
     const slowest = snapshot.members[topic.slowest];
-    return [clip(topic.name), slowest ? badge(slowest.state, clip(slowest.name)) : '–', bytes(topic.unread_bytes), names(topic.subscribers)];
+    const subscribers = names(topic.subscribers) + (topic.subscribers_truncated ? ' and possibly others' : '');
+    return [clip(topic.name), slowest ? badge(slowest.state, clip(slowest.name)) : '–', bytes(topic.unread_bytes), duration(topic.oldest_unread_s), subscribers];
   };
   $('topics-panel').hidden = snapshot.topics.length === 0;
+  $('topics-truncated').hidden = !snapshot.topics_truncated;
   show('topics', table(columns, snapshot.topics.map(row)));
 }
 

@@ -26,7 +26,7 @@ use rgroups_core::wire::{self, Body, Header, ProtId, header::ForkHeader};
 use rgroups_core::{
     Command, Consumed, OpId, OpResult, Pool, Query, SendRefusal, Time, Uuid, VecMap, View,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -186,6 +186,11 @@ impl Backpressure {
         for member in others.into_iter().chain([local]) {
             self.send(now, node, member, RouteControl::Status(status.clone()));
         }
+    }
+
+    /// Returns the routes whose unconsumed messages at this member may keep a sender waiting.
+    pub(super) fn full_routes(&self) -> BTreeSet<Route> {
+        self.reports.full_routes()
     }
 
     /// Answers the probes whose messages have been consumed.

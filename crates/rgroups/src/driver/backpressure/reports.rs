@@ -3,7 +3,7 @@
 use crate::driver::delivery::{Routes, Source};
 use rgroups_core::wire::route::{Route, RouteOffset};
 use rgroups_core::{Uuid, View};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The latest probe of a window whose messages are not all consumed.
 #[derive(Debug)]
@@ -12,6 +12,8 @@ struct Probed {
     offset: u64,
     /// The backlog at the last report, or when the probe arrived.
     backlog: Option<u64>,
+    /// Whether the probe was a repetition, which shows that the window is full.
+    is_full: bool,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +30,16 @@ impl Reports {
 
     pub(super) fn probed(&mut self, from: Uuid, probe: RouteOffset) {
         let RouteOffset { route, multicast, window, offset } = probe;
-        self.probes.insert(((from, multicast), route), Probed { window, offset, backlog: None });
+        let key = ((from, multicast), route);
+        let is_full =
+            self.probes.get(&key).is_some_and(|p| p.window == window && p.offset == offset);
+        self.probes.insert(key, Probed { window, offset, backlog: None, is_full });
+    }
+
+    /// Returns the routes on which a sender waits for room in its window.
+    pub(super) fn full_routes(&self) -> BTreeSet<Route> {
+        let full = self.probes.iter().filter(|(_, probed)| probed.is_full);
+        full.map(|((_, route), _)| route.clone()).collect()
     }
 
     /// Returns the reports that are due, with their destinations: one for each new probe, and one

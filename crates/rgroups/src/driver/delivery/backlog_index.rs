@@ -4,6 +4,7 @@ use super::{Inbox, Routes};
 use crate::sync::{Mutex, MutexGuard};
 use rgroups_core::wire::route::Route;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, Weak};
 
 /// The inboxes that an index lists.
@@ -27,11 +28,18 @@ pub(super) struct BacklogIndex {
     changed: Mutex<BTreeSet<Route>>,
     /// The result of the last query, by [`Inbox::id`].
     listed: Mutex<BTreeMap<u64, Weak<Inbox>>>,
+    /// False if a query is known to find nothing.
+    may_have_entries: AtomicBool,
 }
 
 impl BacklogIndex {
     pub(super) fn new(kind: Backlog) -> Self {
-        Self { kind, changed: Mutex::default(), listed: Mutex::default() }
+        Self {
+            kind,
+            changed: Mutex::default(),
+            listed: Mutex::default(),
+            may_have_entries: false.into(),
+        }
     }
 
     fn changed(&self) -> MutexGuard<'_, BTreeSet<Route>> {
@@ -39,7 +47,14 @@ impl BacklogIndex {
     }
 
     pub(super) fn add_route(&self, route: &Route) {
-        self.changed().insert(route.clone());
+        let mut changed = self.changed();
+        changed.insert(route.clone());
+        self.may_have_entries.store(true, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn may_have_entries(&self) -> bool {
+        self.may_have_entries.load(Relaxed)
     }
 
     pub(super) fn remove_route(&self, route: &Route) {
@@ -61,6 +76,8 @@ impl BacklogIndex {
             }
             _ => false,
         });
+        let changed = self.changed();
+        self.may_have_entries.store(!inboxes.is_empty() || !changed.is_empty(), Relaxed);
         inboxes
     }
 }

@@ -7,6 +7,9 @@ use rgroups_core::types::small_map::SmallMap;
 pub(super) enum Retention {
     /// All unread messages, with their credit.
     WithCredit,
+    /// Like `WithCredit`, but always with [shares](super::share::Share), so that the reader can be cut
+    /// off.
+    Revocable,
     /// All unread messages. Only those beyond [`exempt`](super::InboxLimits::exempt) bytes keep their
     /// credit.
     Buffered,
@@ -20,7 +23,7 @@ impl Retention {
     #[inline]
     pub(super) fn first_kept(self, position: u64, end: u64) -> u64 {
         match self {
-            Self::WithCredit | Self::Buffered => position,
+            Self::WithCredit | Self::Revocable | Self::Buffered => position,
             Self::Newest(count) => position.max(end.saturating_sub(count)),
         }
     }
@@ -74,7 +77,7 @@ impl Cohort {
     #[inline]
     pub(super) fn first_with_credit(&self, end: u64) -> Option<u64> {
         match self.retention {
-            Retention::WithCredit => Some(self.first_kept(end)),
+            Retention::WithCredit | Retention::Revocable => Some(self.first_kept(end)),
             Retention::Buffered => self.full_at,
             Retention::Newest(_) => None,
         }

@@ -6,6 +6,7 @@ use super::held_credit::{HeldCredit, subtract};
 use super::item::{Item, SnapshotRequest, source_of};
 use super::queue::{Cursor, MAX_SPARE_ITEMS, Queue, SharedQueue, Taken};
 use super::receipt::{Claim, Reporter};
+use super::share::Loans;
 use super::{InboxLimits, SnapshotRole, Source};
 use crate::Address;
 use crate::driver::command_queue::Caller;
@@ -19,23 +20,28 @@ use rgroups_core::node::send_cost;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{Route, RouteKind};
-use rgroups_core::{Disposition, Uuid, VecMap};
+use rgroups_core::{Disposition, Time, Uuid, VecMap};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 /// The number of consecutive gaps beyond which they are summarized as [`Gap::Separated`].
 const MAX_ADJACENT_GAPS: usize = 64;
 /// A reader stops copying shared messages to its buffer once it has this many. Otherwise the memory of
 /// a backlog would grow with the number of readers.
 const MAX_COPIED_MESSAGES: u64 = 16;
+/// The precision of the arrival times of buffered messages.
+const ARRIVAL_PRECISION: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 enum Phase {
     /// The member has not started. Contains the waker of the reader.
     Unbound(Option<Waker>),
     Subscribed(Cursor),
+    /// The reader was [cut off](Overflow::CutOff), and has not been polled since.
+    CutOff(Cursor),
     /// The reader is gone.
     Unsubscribed,
 }
@@ -53,6 +59,10 @@ struct State {
     /// The total weights that were added to `backlog`, and removed from it.
     received: u64,
     consumed: u64,
+    /// For the messages of the last refill: each arrival time, with the value of `received` after the
+    /// messages that arrived then.
+    arrivals: Vec<(Time, u64)>,
+    loans: Loans,
     overflow: Overflow,
     snapshot_role: SnapshotRole,
     /// The members whose requests were refused because this subscription was a requester itself.
@@ -71,6 +81,8 @@ pub(crate) struct Inbox {
     /// The [`TaskId`] of the last poll, and whether it returned a message.
     task: AtomicU64,
     is_handling: AtomicBool,
+    /// Whether the phase is [`Phase::CutOff`], which the reader checks without the lock.
+    is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
     buffered: [AtomicU64; 2],
 }
@@ -102,6 +114,8 @@ impl Inbox {
             backlog: VecMap::new(),
             received: 0,
             consumed: 0,
+            arrivals: Vec::new(),
+            loans: Loans::default(),
             overflow: Overflow::default(),
             snapshot_role: SnapshotRole::default(),
             rivals: Vec::new(),
@@ -113,6 +127,7 @@ impl Inbox {
             binding: OnceLock::new(),
             task: 0.into(),
             is_handling: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
         })
     }
@@ -167,7 +182,7 @@ impl Inbox {
         &self,
         phase: &'a mut Phase,
     ) -> Option<(MutexGuard<'_, Queue>, &'a mut Cursor)> {
-        let Phase::Subscribed(cursor) = phase else { return None };
+        let (Phase::Subscribed(cursor) | Phase::CutOff(cursor)) = phase else { return None };
         Some((self.binding()?.queue.lock(), cursor))
     }
 
@@ -192,7 +207,8 @@ impl Inbox {
         let mut state = self.lock();
         // Dropping a state request refuses it.
         let (mut queue, cursor) = self.subscribed(&mut state.phase)?;
-        let position = queue.end();
+        // No message lies between the gaps of a reader that is cut off.
+        let position = if self.is_cut_off() { cursor.position } else { queue.end() };
         let waker = queue.replace_waker(cursor, None);
         match item {
             Item::Request(request) => {
@@ -218,6 +234,9 @@ impl Inbox {
     pub(super) fn note_overflow(&self, sender: Uuid) {
         let mut state = self.lock();
         let Some((queue, _)) = self.subscribed(&mut state.phase) else { return };
+        if self.is_cut_off() {
+            return;
+        }
         let end = queue.end();
         for (_, item) in state.items.iter_mut().rev().take_while(|(at, _)| *at == end) {
             let Item::Overflow { from, count } = item else { break };
@@ -269,12 +288,73 @@ impl Inbox {
 
     /// Tells the queue what to keep for this reader.
     fn apply_retention(&self, state: &mut State) {
+        if let Phase::CutOff(_) = state.phase {
+            return;
+        }
         let retention = state.retention();
         if let Some((mut queue, cursor)) = self.subscribed(&mut state.phase)
             && cursor.retention != retention
         {
             skip_dropped(&queue, cursor, &mut state.items);
             queue.set_retention(cursor, retention);
+        }
+    }
+
+    /// Returns the time without progress after which the reader is to be cut off.
+    pub(super) fn cut_off_after(&self) -> Option<Duration> {
+        match self.lock().overflow {
+            Overflow::CutOff(after) => Some(after),
+            Overflow::Backpressure | Overflow::DropOldest(_) => None,
+        }
+    }
+
+    /// Fails all unconsumed messages and releases their credit, unless the reader has gone beyond
+    /// `progress`. Further messages fail until it is polled. Returns whether it was cut off.
+    pub(super) fn cut_off(&self, progress: Progress) -> bool {
+        let mut state = self.lock();
+        if self.progress_in(&state) != progress {
+            return false;
+        }
+        let Some((mut queue, cursor)) = self.subscribed(&mut state.phase) else { return false };
+        queue.set_retention(cursor, Retention::Newest(0));
+        let waker = queue.replace_waker(cursor, None);
+        drop(queue);
+        state.phase = match std::mem::replace(&mut state.phase, Phase::Unsubscribed) {
+            Phase::Subscribed(cursor) => Phase::CutOff(cursor),
+            phase => phase,
+        };
+        self.is_cut_off.store(true, Relaxed);
+        state.loans.revoke();
+        drop(state);
+        // A reader whose deferred messages are stuck may be waiting for the next one.
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        true
+    }
+
+    #[inline]
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Relaxed)
+    }
+
+    /// Ends a cut-off, and puts its gap at the front of `buffer`, which must have no messages.
+    pub(super) fn resume(&self, buffer: &mut VecDeque<Item>) {
+        self.resume_in(&mut self.lock(), buffer);
+    }
+
+    #[cold]
+    fn resume_in(&self, state: &mut State, buffer: &mut VecDeque<Item>) {
+        state.phase = match std::mem::replace(&mut state.phase, Phase::Unsubscribed) {
+            Phase::CutOff(cursor) => Phase::Subscribed(cursor),
+            phase => phase,
+        };
+        self.is_cut_off.store(false, Relaxed);
+        let retention = state.retention();
+        if let Some((mut queue, cursor)) = self.subscribed(&mut state.phase) {
+            cursor.position = queue.end();
+            queue.set_retention(cursor, retention);
+            buffer.push_front(Item::Gap(Gap::CutOff));
         }
     }
 
@@ -300,6 +380,9 @@ impl Inbox {
         empty.shrink_to(MAX_SPARE_ITEMS);
         let mut guard = self.lock();
         let state = &mut *guard;
+        if let Phase::CutOff(_) = state.phase {
+            self.resume_in(state, empty);
+        }
         let mut subscribed = self.subscribed(&mut state.phase);
         let mut position = u64::MAX;
         if let Some((queue, cursor)) = &mut subscribed {
@@ -324,12 +407,22 @@ impl Inbox {
             let Some((queue, cursor)) = &mut subscribed else { break };
             let is_full = match cursor.retention {
                 Retention::Newest(_) => !empty.is_empty(),
-                Retention::WithCredit | Retention::Buffered => copied >= MAX_COPIED_MESSAGES,
+                Retention::WithCredit | Retention::Revocable | Retention::Buffered => {
+                    copied >= MAX_COPIED_MESSAGES
+                }
             };
             if is_full {
                 break;
             }
-            let Some(Taken { batch, share, weight }) = queue.take(cursor) else { break };
+            let Some(Taken { batch, mut share, weight, arrived }) = queue.take(cursor) else {
+                break;
+            };
+            if cursor.retention == Retention::Revocable {
+                share = share.map(|share| state.loans.lend(share));
+            }
+            if messages == 0 {
+                state.arrivals.clear();
+            }
             position = cursor.position;
             messages += batch.len() as u64;
             bytes += weight;
@@ -338,6 +431,10 @@ impl Inbox {
             }
             *state.backlog.entry(source_of(&batch)).or_default() += weight;
             state.received += weight;
+            match state.arrivals.last_mut() {
+                Some((at, end)) if arrived.since(*at) < ARRIVAL_PRECISION => *end = state.received,
+                _ => state.arrivals.push((arrived, state.received)),
+            }
             empty.push_back(Item::Messages(batch, share));
         }
         if let Some((queue, cursor)) = &mut subscribed {
@@ -422,6 +519,7 @@ impl Inbox {
             queue.leave(cursor, unread);
         }
         state.phase = Phase::Unsubscribed;
+        self.is_cut_off.store(false, Relaxed);
         drop(state);
         drop(waker);
         if let Some(shared) = self.shared() {
@@ -492,9 +590,26 @@ impl Inbox {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        let state = self.lock();
+        self.progress_in(&self.lock())
+    }
+
+    fn progress_in(&self, state: &State) -> Progress {
         let unread = state.request_bytes + self.buffered[1].load(Relaxed);
         Progress { read: state.received - unread, consumed: state.consumed }
+    }
+
+    /// Returns the arrival time of the message that the application is handling, or else of its next
+    /// one.
+    pub(super) fn oldest_arrival(&self) -> Option<Time> {
+        let mut state = self.lock();
+        let Progress { read, consumed } = self.progress_in(&state);
+        // The reader reports consumed messages late, so only the last one that it has read counts.
+        let offset = consumed.max(read.saturating_sub(1));
+        if let Some((arrived, _)) = state.arrivals.iter().find(|(_, end)| offset < *end) {
+            return Some(*arrived);
+        }
+        let (queue, cursor) = self.subscribed(&mut state.phase)?;
+        queue.next_arrival(cursor)
     }
 
     #[inline]
@@ -564,8 +679,9 @@ impl State {
     fn retention(&self) -> Retention {
         match self.overflow {
             Overflow::DropOldest(capacity) => Retention::Newest(capacity.max(1) as u64),
-            Overflow::Backpressure if self.snapshot_role.is_requester() => Retention::Buffered,
+            _ if self.snapshot_role.is_requester() => Retention::Buffered,
             Overflow::Backpressure => Retention::WithCredit,
+            Overflow::CutOff(_) => Retention::Revocable,
         }
     }
 

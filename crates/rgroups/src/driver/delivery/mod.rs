@@ -30,7 +30,7 @@ pub use receipt::Receipt;
 pub(crate) use router::Router;
 pub(crate) use routes::Routes;
 pub(crate) use snapshot_role::SnapshotRole;
-pub(crate) use stalled_readers::StalledReaders;
+pub(crate) use stalled_readers::{Excused, StalledReaders, WaitingSenders};
 
 /// A sender, and whether the stream is its multicasts or its unicasts.
 pub(crate) type Source = (rgroups_core::Uuid, bool);

@@ -85,6 +85,7 @@ pub(super) struct Taken {
     pub(super) batch: MessageBatch,
     pub(super) share: Option<Share>,
     pub(super) weight: u64,
+    pub(super) arrived: Time,
 }
 
 /// The weight of the entries that count against [`InboxLimits::exempt`].
@@ -420,11 +421,12 @@ impl Queue {
             let mut entry = self.entries.pop_front()?;
             self.exempt.remove(&mut entry);
             cursor.position = entry.end();
-            return Some(Taken { batch: entry.batch, share: None, weight: entry.weight });
+            let Entry { batch, weight, arrived, .. } = entry;
+            return Some(Taken { batch, share: None, weight, arrived });
         };
         let first = (cursor.position - entry.start) as usize;
         let (range, share) = match cursor.retention {
-            Retention::WithCredit | Retention::Buffered => {
+            Retention::WithCredit | Retention::Revocable | Retention::Buffered => {
                 (first..entry.batch.len(), share.clone())
             }
             // The others stay where they can be dropped.
@@ -432,7 +434,12 @@ impl Queue {
         };
         cursor.position += range.len() as u64;
         let batch = slice(&entry.batch, range);
-        Some(Taken { weight: batch_weight(&batch), batch, share: Some(share) })
+        Some(Taken {
+            weight: batch_weight(&batch),
+            batch,
+            share: Some(share),
+            arrived: entry.arrived,
+        })
     }
 
     /// Records the position of `cursor`, and releases what no reader needs any more.
@@ -546,6 +553,11 @@ impl Queue {
     pub(super) fn unread(&self, cursor: &Cursor) -> (u64, u64) {
         let position = self.next_position(cursor);
         (self.end - position, self.weight_from(position))
+    }
+
+    /// Returns when the next message of `cursor` arrived.
+    pub(super) fn next_arrival(&self, cursor: &Cursor) -> Option<Time> {
+        Some(self.entries.get(self.index_of(self.next_position(cursor)))?.arrived)
     }
 
     /// Adds the weight of the messages that are kept for `cursor` to `weights`.

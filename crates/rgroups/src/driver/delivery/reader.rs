@@ -118,6 +118,9 @@ impl Reader {
         mut take: impl FnMut(&mut Self) -> Option<T>,
     ) -> Poll<Option<T>> {
         self.inbox.set_task(TaskId::current());
+        if self.inbox.is_cut_off() {
+            self.resume();
+        }
         loop {
             let next = take(self);
             self.inbox.set_handling(next.is_some() && !self.held.is_empty());
@@ -125,6 +128,20 @@ impl Reader {
                 return Poll::Ready(next);
             }
         }
+    }
+
+    /// Replaces the buffered messages, which a cut-off has failed, by a gap.
+    #[cold]
+    fn resume(&mut self) {
+        let mut others = VecDeque::new();
+        while let Some(delivery) = self.take() {
+            if let Delivery::Other(item) = delivery {
+                others.push_back(item);
+            }
+        }
+        self.fail();
+        self.ready = others;
+        self.inbox.resume(&mut self.ready);
     }
 
     /// Fetches items from the inbox. Returns false once the member has ended and none is left.

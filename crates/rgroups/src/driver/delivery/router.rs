@@ -32,6 +32,9 @@ pub(crate) struct Router {
     shared: Arc<Shared>,
     /// Whether this member's own raw multicasts are discarded.
     discard_own: bool,
+    /// Whether the messages of other members are dropped. An excluded member may still overhear IP
+    /// multicasts, which no longer wait for its credit.
+    pub(crate) drops_others: bool,
     /// The raw messages and events of this turn, which are queued together at its end.
     pub(crate) events: Vec<Item>,
     /// The messages that no reader gets, to be reported to the stack.
@@ -56,6 +59,7 @@ impl Router {
         Self {
             shared,
             discard_own,
+            drops_others: false,
             events: Vec::new(),
             released: Vec::new(),
             controls: Vec::new(),
@@ -76,7 +80,9 @@ impl Router {
     #[inline]
     pub(crate) fn deliver(&mut self, now: Time, batch: MessageBatch, stats: &mut Stats) {
         self.now = now;
-        if self.early_gaps.may_affect(&batch) {
+        if self.drops_others && batch.sender() != self.shared.local.0 {
+            self.release(&batch, Disposition::Failed);
+        } else if self.early_gaps.may_affect(&batch) {
             self.split_at_gaps(batch.into_list(), stats);
         } else {
             self.deliver_contiguous(batch, stats);

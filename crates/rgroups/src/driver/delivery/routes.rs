@@ -8,6 +8,8 @@ use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
+use crate::types::member_report::TopicReport;
+use rgroups_core::Time;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{RAW, Route, RouteKind};
@@ -19,6 +21,8 @@ use std::sync::{Arc, PoisonError};
 pub(super) struct Table {
     /// The queues that have a reader, and that of raw messages.
     pub(super) queues: BTreeMap<Route, SharedQueue>,
+    /// The number of topics among them.
+    topics: u64,
     last_id: u64,
     is_closed: bool,
 }
@@ -68,8 +72,9 @@ impl Routes {
         if !inbox.bind(id, shared.inbox_limits, &queue) {
             return false;
         }
-        if queue.lock().has_readers() {
-            table.queues.insert(route.clone(), queue);
+        let has_readers = queue.lock().has_readers();
+        if has_readers && table.queues.insert(route.clone(), queue).is_none() {
+            table.topics += u64::from(route.is(RouteKind::Topic));
         }
         if table.is_closed {
             drop(table);
@@ -91,6 +96,7 @@ impl Routes {
         let is_unused = table.queues.get(route).is_some_and(|queue| !queue.lock().has_readers());
         if is_unused && !route.is(RouteKind::Raw) {
             table.queues.remove(route);
+            table.topics -= u64::from(route.is(RouteKind::Topic));
             self.backlogged.remove_route(route);
             self.holding_credit.remove_route(route);
         }
@@ -125,6 +131,12 @@ impl Routes {
         self.holding_credit.query(self)
     }
 
+    /// Returns false if [`Routes::holding_credit`] is known to be empty.
+    #[inline]
+    pub(crate) fn may_hold_credit(&self) -> bool {
+        self.holding_credit.may_have_entries()
+    }
+
     /// Returns the inbox with the most unconsumed bytes of each route that has any.
     pub(crate) fn slowest_readers(&self) -> Vec<Arc<Inbox>> {
         let mut slowest = BTreeMap::<Route, (u64, Arc<Inbox>)>::new();
@@ -142,22 +154,30 @@ impl Routes {
         Some(Arc::clone(&self.queue(route.key())?.lock().credit))
     }
 
-    /// Returns the `count` topics with the most unconsumed bytes in one inbox, and those amounts.
-    pub(crate) fn slowest_topics(&self, count: usize) -> BTreeMap<String, u64> {
-        let mut slowest = self.slowest_readers();
-        slowest.retain(|inbox| inbox.route.is(RouteKind::Topic));
-        slowest.sort_by_cached_key(|inbox| std::cmp::Reverse(inbox.unconsumed()));
-        let mut topics = BTreeMap::new();
-        for inbox in slowest.iter().take(count) {
-            topics.insert(inbox.route.name(), inbox.unconsumed());
-        }
-        for route in self.lock().queues.keys().filter(|route| route.is(RouteKind::Topic)) {
-            if topics.len() >= count {
-                break;
+    /// Returns the backlog of each topic that has one.
+    pub(crate) fn topic_backlogs(&self, now: Time) -> BTreeMap<String, TopicReport> {
+        let mut topics = BTreeMap::<String, TopicReport>::new();
+        for inbox in self.backlogged.query(self) {
+            if inbox.route.is(RouteKind::Topic) {
+                let age = inbox.oldest_arrival().map(|at| now.since(at)).unwrap_or_default();
+                let topic = topics.entry(inbox.route.name()).or_default();
+                topic.unread_bytes = topic.unread_bytes.max(inbox.unconsumed());
+                topic.oldest_unread = topic.oldest_unread.max(age);
             }
-            topics.entry(route.name()).or_default();
         }
         topics
+    }
+
+    /// Returns the number of topics that have a subscription.
+    pub(crate) fn topic_count(&self) -> u64 {
+        self.lock().topics
+    }
+
+    /// Returns the names of up to `limit` topics that have a subscription.
+    pub(crate) fn topic_names(&self, limit: usize) -> Vec<String> {
+        let table = self.lock();
+        let topics = table.queues.keys().filter(|route| route.is(RouteKind::Topic));
+        topics.take(limit).map(Route::name).collect()
     }
 
     pub(crate) fn note_progress(&self) {

@@ -7,14 +7,59 @@ use crate::driver::command_queue::Caller;
 use crate::driver::shared::Shared;
 use rgroups_core::{Consumed, Disposition, MessageBatch, Pool};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// A *share*: one of several references to the same messages. They are acknowledged when the last
 /// share is dropped, and their credit returns when no share has it any more.
 #[derive(Clone, Debug)]
-pub(crate) struct Share {
+pub(crate) enum Share {
+    Direct(References),
+    /// The share of a reader that can be cut off.
+    Revocable(Arc<Loan>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct References {
     acknowledgement: Arc<Acknowledgement>,
-    credit: Option<Arc<Credit>>,
+    /// `None` for a reader that applies no backpressure.
+    _credit: Option<Arc<Credit>>,
+}
+
+/// A share that the driver can take back from its reader. It is empty afterwards.
+#[derive(Debug)]
+pub(crate) struct Loan(Mutex<Option<Share>>);
+
+impl Loan {
+    fn lock(&self) -> MutexGuard<'_, Option<Share>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The loans of one reader.
+#[derive(Debug, Default)]
+pub(super) struct Loans(Vec<Weak<Loan>>);
+
+impl Loans {
+    /// Returns a revocable share in place of `share`.
+    pub(super) fn lend(&mut self, share: Share) -> Share {
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|loan| loan.strong_count() > 0);
+            self.0.reserve(self.0.len());
+        }
+        let loan = Arc::new(Loan(Mutex::new(Some(share))));
+        self.0.push(Arc::downgrade(&loan));
+        Share::Revocable(loan)
+    }
+
+    /// Fails the messages of all outstanding loans, and releases their credit.
+    pub(super) fn revoke(&mut self) {
+        for loan in self.0.drain(..).filter_map(|loan| loan.upgrade()) {
+            let share = loan.lock().take();
+            if let Some(share) = share {
+                share.fail();
+            }
+        }
+    }
 }
 
 /// Tells the synchronous senders the result when it is dropped.
@@ -59,7 +104,10 @@ impl Share {
             weight,
             held: Arc::clone(held),
         };
-        Self { acknowledgement: Arc::new(acknowledgement), credit: Some(Arc::new(credit)) }
+        Self::Direct(References {
+            acknowledgement: Arc::new(acknowledgement),
+            _credit: Some(Arc::new(credit)),
+        })
     }
 
     /// Like [`Share::new`], for one of the [`shareable_parts`](super::item::shareable_parts).
@@ -68,20 +116,42 @@ impl Share {
     }
 
     pub(super) fn without_credit(&self) -> Self {
-        Self { acknowledgement: Arc::clone(&self.acknowledgement), credit: None }
+        match self {
+            Self::Direct(References { acknowledgement, .. }) => Self::Direct(References {
+                acknowledgement: Arc::clone(acknowledgement),
+                _credit: None,
+            }),
+            Self::Revocable(loan) => {
+                // All holders of a loan belong to one reader.
+                let mut share = loan.lock();
+                let with_credit = share.take();
+                *share = with_credit.as_ref().map(Self::without_credit);
+                drop(share);
+                self.clone()
+            }
+        }
     }
 
     pub(super) fn release_credit(&mut self) {
-        self.credit = None;
+        *self = self.without_credit();
     }
 
     pub(super) fn fail(&self) {
-        self.acknowledgement.has_failed.store(true, Ordering::Relaxed);
+        match self {
+            Self::Direct(share) => share.acknowledgement.has_failed.store(true, Ordering::Relaxed),
+            Self::Revocable(loan) => loan.lock().iter().for_each(Self::fail),
+        }
     }
 
     /// Returns whether both refer to the same messages.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.acknowledgement, &other.acknowledgement)
+        match (self, other) {
+            (Self::Direct(a), Self::Direct(b)) => {
+                Arc::ptr_eq(&a.acknowledgement, &b.acknowledgement)
+            }
+            (Self::Revocable(a), Self::Revocable(b)) => Arc::ptr_eq(a, b),
+            _ => false,
+        }
     }
 }
 

@@ -1,13 +1,15 @@
-//! Detects the readers that hold flow control credit and make no progress, so that the member that
-//! blocks the group says so in its own log.
+//! Detects the readers that hold flow control credit and make no progress
+//! (docs/internals/flow-control.md).
 
 use super::Inbox;
 use super::inbox::Progress;
 use crate::driver::shared::Shared;
+use crate::driver::task_id::TaskId;
 use crate::log::log;
 use rgroups_core::Time;
+use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::wire::route::Route;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +18,26 @@ const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// The interval of further warnings.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
+
+/// The most that one check adds to a stall. A longer interval means that the whole process was paused.
+const MAX_STEP: Duration = Duration::from_secs(2);
+
+/// The tasks whose readers are not at fault for making no progress.
+#[derive(Debug)]
+pub(crate) enum Excused {
+    /// The member is fetching a state, which any reader may need.
+    All,
+    /// These wait in an operation of the channel.
+    Tasks(BTreeSet<TaskId>),
+}
+
+/// The evidence that senders wait for this member.
+#[derive(Debug)]
+pub(crate) struct WaitingSenders {
+    /// The routes on which the window of a sender is full.
+    pub(crate) full_routes: BTreeSet<Route>,
+    pub(crate) accounts: Vec<CreditAccount>,
+}
 
 /// A reader that held credit at the last check.
 #[derive(Debug)]
@@ -26,6 +48,8 @@ struct Observed {
     unconsumed: u64,
     /// The time for which `progress` has not changed.
     stalled_for: Duration,
+    /// The last part of `stalled_for`, in which the reader was not [excused](Excused).
+    stuck_for: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -35,41 +59,97 @@ pub(crate) struct StalledReaders {
     last_check: Time,
     /// When the warning is repeated, if its cause has lasted since it was logged.
     next_warning: Option<Time>,
+    /// The earliest time of the next warning about cut-offs, and those that it will report.
+    next_cut_off_warning: Time,
+    unreported_cut_offs: Option<(Route, usize)>,
 }
 
 impl StalledReaders {
-    /// Observes the readers that hold credit, and logs one warning for all that are stalled.
-    pub(crate) fn check(&mut self, shared: &Shared, now: Time) {
-        let elapsed = now.since(std::mem::replace(&mut self.last_check, now));
+    /// Observes the readers that hold credit. Cuts off those that have asked for it, and logs one
+    /// warning for all others that are stalled.
+    pub(crate) fn check(&mut self, shared: &Shared, now: Time, excused: impl FnOnce() -> Excused) {
+        let elapsed = now.since(std::mem::replace(&mut self.last_check, now)).min(MAX_STEP);
         let earlier = std::mem::take(&mut self.readers);
+        let excused = if earlier.is_empty() { Excused::All } else { excused() };
         for inbox in shared.routes.holding_credit() {
             let progress = inbox.progress();
-            let stalled_for = match earlier.get(&inbox.id()) {
-                Some(seen) if seen.progress == progress => seen.stalled_for + elapsed,
-                _ => Duration::ZERO,
-            };
+            let mut stalled_for = Duration::ZERO;
+            let mut stuck_for = Duration::ZERO;
+            if let Some(seen) = earlier.get(&inbox.id()).filter(|seen| seen.progress == progress) {
+                stalled_for = seen.stalled_for + elapsed;
+                if matches!(&excused, Excused::Tasks(tasks) if !tasks.contains(&inbox.task())) {
+                    stuck_for = seen.stuck_for + elapsed;
+                }
+            }
+            let is_due = |after| !stuck_for.is_zero() && stuck_for >= after;
+            if inbox.cut_off_after().is_some_and(is_due) && inbox.cut_off(progress) {
+                self.unreported_cut_offs.get_or_insert_with(|| (inbox.route.clone(), 0)).1 += 1;
+                continue;
+            }
             let unconsumed = inbox.unconsumed();
-            self.readers.insert(inbox.id(), Observed { inbox, progress, unconsumed, stalled_for });
+            let observed = Observed { inbox, progress, unconsumed, stalled_for, stuck_for };
+            self.readers.insert(observed.inbox.id(), observed);
         }
         self.warn(shared, now);
+        self.warn_of_cut_offs(shared, now);
     }
 
-    fn stalled(&self, at_least: Duration) -> impl Iterator<Item = &Observed> {
-        self.readers.values().filter(move |reader| reader.stalled_for >= at_least)
+    /// Returns the weight that stuck readers hold on each route. A reader is *stuck* if it has made no
+    /// progress for `at_least`, without an excuse, and will not be cut off.
+    fn held_by_stuck(&self, at_least: Duration) -> BTreeMap<&Route, u64> {
+        let stuck = self.readers.values().filter(|reader| {
+            !reader.stuck_for.is_zero()
+                && reader.stuck_for >= at_least
+                && reader.inbox.cut_off_after().is_none()
+        });
+        held_by(stuck)
     }
 
-    /// Returns the weight that readers hold on each route, if they have been stalled for `at_least`.
-    fn held_by_stalled(&self, at_least: Duration) -> BTreeMap<&Route, u64> {
-        let mut routes = BTreeMap::new();
-        for reader in self.stalled(at_least) {
-            let held = routes.entry(&reader.inbox.route).or_default();
-            *held = reader.unconsumed.max(*held);
+    /// Returns whether the readers that have been stuck for `at_least` have a substantial backlog.
+    pub(crate) fn are_stuck(&self, shared: &Shared, at_least: Duration) -> bool {
+        let held: u64 = self.held_by_stuck(at_least).values().sum();
+        held > shared.inbox_limits.substantial_backlog()
+    }
+
+    /// Returns whether a sender waits for the readers that have been stuck for `at_least`.
+    pub(crate) fn block(
+        &self,
+        senders: &WaitingSenders,
+        shared: &Shared,
+        at_least: Duration,
+    ) -> bool {
+        // A sender that waits for another member or reader leaves the same evidence, so the stuck
+        // readers must hold much of what it lacks.
+        let substantial = shared.inbox_limits.substantial_backlog();
+        let held = self.held_by_stuck(at_least);
+        let total: u64 = held.values().sum();
+        let fills_window = |route: &Route| held.get(route).is_some_and(|held| *held > substantial);
+        let exhausts_credit = |account: &CreditAccount| {
+            account.is_peer_waiting
+                && account.unconsumed > substantial
+                && 2 * total >= account.unconsumed
+        };
+        senders.full_routes.iter().any(fills_window) || senders.accounts.iter().any(exhausts_credit)
+    }
+
+    fn stalled(&self) -> impl Iterator<Item = &Observed> {
+        self.readers.values().filter(|reader| reader.stalled_for >= WARN_AFTER)
+    }
+
+    fn warn_of_cut_offs(&mut self, shared: &Shared, now: Time) {
+        if now < self.next_cut_off_warning {
+            return;
         }
-        routes
+        let Some((route, count)) = self.unreported_cut_offs.take() else { return };
+        self.next_cut_off_warning = now + REPEAT_AFTER;
+        log!(warn, shared, code = "RG0453";
+            "cut off a subscription to {route} that was not read ({count} in total since the last \
+             warning); its messages are dropped until it is read again"
+        );
     }
 
     fn warn(&mut self, shared: &Shared, now: Time) {
-        let unread: u64 = self.held_by_stalled(WARN_AFTER).values().sum();
+        let unread: u64 = held_by(self.stalled()).values().sum();
         if unread <= shared.inbox_limits.substantial_backlog() {
             self.next_warning = None;
             return;
@@ -78,10 +158,10 @@ impl StalledReaders {
             return;
         }
         self.next_warning = Some(now + REPEAT_AFTER);
-        let Some(worst) = self.stalled(WARN_AFTER).max_by_key(|reader| reader.unconsumed) else {
+        let Some(worst) = self.stalled().max_by_key(|reader| reader.unconsumed) else {
             return;
         };
-        let others = match self.stalled(WARN_AFTER).count() - 1 {
+        let others = match self.stalled().count() - 1 {
             0 => String::new(),
             1 => ", and 1 other reader is stalled too".to_owned(),
             count => format!(", and {count} other readers are stalled too"),
@@ -92,4 +172,14 @@ impl StalledReaders {
             worst.inbox.describe(), worst.stalled_for.as_secs()
         );
     }
+}
+
+/// Returns the weight that `readers` hold on each route.
+fn held_by<'a>(readers: impl Iterator<Item = &'a Observed>) -> BTreeMap<&'a Route, u64> {
+    let mut routes = BTreeMap::new();
+    for reader in readers {
+        let held = routes.entry(&reader.inbox.route).or_default();
+        *held = reader.unconsumed.max(*held);
+    }
+    routes
 }

@@ -8,6 +8,7 @@
 mod invariants;
 #[cfg(feature = "testing")]
 mod ledger;
+mod stuck_readers;
 
 use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
@@ -16,7 +17,7 @@ use super::command_queue::Request;
 use super::pending::{Open, Pending};
 use super::providers::Providers;
 use super::report;
-use super::reporter::{Reporter, omit_redundant_history};
+use super::reporter::{Reporter, add_topic_hashes, omit_redundant_history};
 use super::socket_errors::SocketErrors;
 use super::timer_deferral::TimerDeferral;
 use super::transfers::StateTransfers;
@@ -30,7 +31,7 @@ use crate::net::Net;
 use crate::net::faults::Faults;
 use crate::types::gap::Gap;
 use crate::types::stats::Stats;
-use crate::{Address, Event, Evicted, MemberReport, View};
+use crate::{Address, Event, Evicted, MemberReport, NotReady, View};
 use rgroups_core::node::{Node, QueueId, RawEvent, RawOp};
 use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
@@ -296,7 +297,10 @@ impl Member {
         }
         let sockets =
             self.net.deadline().map(|at| self.now() + at.saturating_duration_since(Instant::now()));
-        let waits = self.backpressure.deadline(&self.pending);
+        let mut waits = self.backpressure.deadline(&self.pending);
+        if self.shared.routes.may_hold_credit() {
+            waits = Some(waits.map_or(self.next_check, |at| at.min(self.next_check)));
+        }
         Some(
             [self.node.poll_deadline(), self.net.challenge_deadline(), sockets, phase_ends, waits]
                 .into_iter()
@@ -305,13 +309,12 @@ impl Member {
         )
     }
 
-    /// Warns about readers that have stopped reading, and repeats what may have been lost.
+    /// Looks for readers that have stopped reading, and repeats what may have been lost.
     #[cold]
     fn check_periodically(&mut self, now: Time) {
         self.next_check = now + CHECK_INTERVAL;
-        let shared = &self.shared;
-        self.stalled_readers.check(shared, now);
-        shared.commands.with_gate(|gate| gate.windows.repeat_probes());
+        self.check_readers(now);
+        self.shared.commands.with_gate(|gate| gate.windows.repeat_probes());
         self.backpressure.repeat_status(now, &mut self.node);
     }
 
@@ -636,6 +639,7 @@ impl Member {
                 self.reporter.is_rejoining = true;
                 self.shared.routes.report_gap(&Gap::Separated);
                 log!(warn, self.shared; "excluded from the group, rejoining: {reason}");
+                self.stay_out_if_stuck(now);
                 self.emit(Event::Rejoining { reason: reason.to_string() });
             }
             AppEvent::FlushIncomplete { of } => {
@@ -698,13 +702,19 @@ impl Member {
 
     #[cold]
     fn report(&self, now: Time) -> MemberReport {
-        self.reporter.report(&self.node, &self.shared, now, self.transfers.is_fetching())
+        let mut report =
+            self.reporter.report(&self.node, &self.shared, now, self.transfers.is_fetching());
+        if self.has_stuck_reader() {
+            report.not_ready.push(NotReady::ReaderStuck);
+        }
+        report
     }
 
     #[cold]
     fn send_report(&self, now: Time, request: ReportRequested) {
         let mut report = self.report(now);
         omit_redundant_history(&self.node, &self.shared, &mut report);
+        add_topic_hashes(&self.shared, &mut report);
         if let Some(report) = report.encode(MAX_REPORT) {
             let command = SendReport { request, report: report.into() }.detached();
             self.shared.commands.push(Request::Command(command));
@@ -743,6 +753,7 @@ impl Member {
     fn install(&mut self, now: Time, v: &rgroups_core::View) {
         let view = View::from_core(v);
         let is_rejoin = self.reporter.is_rejoining;
+        self.end_separation(now, &view);
         self.report_lost(&self.reporter.history.lost_in(&view));
         if view.is_merge() {
             self.shared.routes.report_gap(&Gap::Separated);

@@ -236,6 +236,7 @@ impl Lock {
         let mut guard = LockGuard { lock: self.clone(), store, hold, token: 0, loss };
         let wait = timeout != Some(Duration::ZERO);
         let request = Acquire { name: self.name.clone(), permits: self.permits, wait };
+        let _wait = self.channel.shared().wait_for_store();
         let result = guard.store.store.acquire(hold, request, timeout.filter(|_| wait)).await;
         guard.token = result
             .map_err(|failure| self.error("acquire", CoordinationErrorKind::from_store(failure)))?;
@@ -358,6 +359,7 @@ impl LockGuard {
             coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }
+        let _wait = lock.channel.shared().wait_for_store();
         self.store
             .store
             .unlock(self.hold)

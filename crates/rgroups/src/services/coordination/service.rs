@@ -47,6 +47,8 @@ pub(crate) struct StoreService {
     pub(super) store: Store,
     pub(super) host: Arc<StoreHost>,
     pub(super) key_queues: Mutex<BTreeMap<MapKey, Weak<KeyQueue>>>,
+    /// Whether this member is a replica without a data directory.
+    is_in_memory: bool,
 }
 
 /// The member, as the store sees it.
@@ -139,6 +141,8 @@ impl StoreService {
             lease: AtomicU64::new(0),
         });
         shared.lacks_quorum.store(requires_quorum, Ordering::Relaxed);
+        let medium = config.replica.as_ref().map(|replica| &replica.medium);
+        let is_in_memory = matches!(medium, Some(store::Medium::Memory));
         let (store, task) = Store::new(config, Arc::clone(&host) as Arc<dyn store::Host>, seed);
         let stop = StopOnDrop(Arc::clone(&host));
         let task = async move {
@@ -157,7 +161,12 @@ impl StoreService {
                 }
             })?;
         }
-        shared.services.insert(Arc::new(Self { store, host, key_queues: Mutex::default() }));
+        shared.services.insert(Arc::new(Self {
+            store,
+            host,
+            key_queues: Mutex::default(),
+            is_in_memory,
+        }));
         Ok(())
     }
 
@@ -396,6 +405,7 @@ impl Service for StoreService {
             reachable_voters: status.reachable_voters(),
             target_voters: status.target_voters,
             is_voter: status.role == StoreRole::Voter,
+            is_in_memory: self.is_in_memory,
             is_leader: status.leader == Some(shared.local),
             state_losses: status.state_losses,
             has_conflict: !status.conflict.is_empty(),

@@ -4,7 +4,7 @@
 use super::Monitor;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
-use crate::types::member_report::{Directions, PeerReport};
+use crate::types::member_report::{Directions, PeerReport, TopicReport};
 use crate::{Availability, Inspection, MemberReport};
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, Result, TextEncoder};
@@ -19,7 +19,7 @@ const VALID: &str = "the metric names and labels are valid and unique";
 impl Monitor {
     /// Returns the member's metrics in the Prometheus text format 0.0.4. Requires the cargo feature
     /// `metrics`. The [reference](https://github.com/rgroups/rgroups/blob/main/docs/reference/metrics.md)
-    /// lists them. A member that is not live reports `rgroups_live 0` and omits most others.
+    /// lists them. A member that does not respond reports `rgroups_live 0` and omits most others.
     ///
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
@@ -88,7 +88,8 @@ fn collect(
     let scrape = Scrape(Registry::new_custom(Some("rgroups".to_owned()), Some(group.into()))?);
     let identity = [([env!("CARGO_PKG_VERSION"), &*shared.name], 1.0)];
     scrape.gauges(("build_info", "Always 1."), ["version", "member"], identity)?;
-    scrape.gauge("live", "1 if the member's event loop responds.", state.is_some())?;
+    let is_live = state.as_ref().is_some_and(|(report, _)| report.is_live());
+    scrape.gauge("live", "0 if the member should be restarted.", is_live)?;
     let is_ready = state.as_ref().is_some_and(|(report, _)| report.not_ready.is_empty());
     scrape.gauge("ready", "1 if the member is ready for work.", is_ready)?;
     shared.timings.register(&scrape.0)?;
@@ -99,6 +100,7 @@ fn collect(
         #[cfg(feature = "store")]
         store_health(&scrape, shared)?;
         traffic(&scrape, &report, &inspection)?;
+        topics(&scrape, &report)?;
         peers(&scrape, shared, &report)?;
         certificate(&scrape, shared)?;
     }
@@ -220,6 +222,21 @@ fn traffic(scrape: &Scrape, report: &MemberReport, inspection: &Inspection) -> R
     scrape.counters(("dropped_total", "Discarded network input."), ["reason"], dropped)?;
     let rejected = ("rejected_total", "Input that security or the limits on non-members refused.");
     scrape.counters(rejected, ["reason"], by_reason("REJECTED"))
+}
+
+fn topics(scrape: &Scrape, report: &MemberReport) -> Result<()> {
+    scrape.gauge("topics", "Topics with a subscription.", report.topic_count as f64)?;
+    let omitted = report.backlogged_topics.saturating_sub(report.topics.len() as u64);
+    let help = "Topics that have unread messages, but no series.";
+    scrape.gauge("topics_omitted", help, omitted as f64)?;
+    let family = |description, value: fn(&TopicReport) -> f64| {
+        let series = report.topics.iter().map(|(name, topic)| ([name.as_str()], value(topic)));
+        scrape.gauges(description, ["topic"], series)
+    };
+    let help = "Bytes that the topic's slowest subscription has not consumed.";
+    family(("topic_unread_bytes", help), |topic| topic.unread_bytes as f64)?;
+    let help = "Age of the topic's oldest unread message.";
+    family(("topic_oldest_unread_seconds", help), |topic| topic.oldest_unread.as_secs_f64())
 }
 
 fn peers(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result<()> {

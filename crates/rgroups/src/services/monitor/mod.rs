@@ -73,36 +73,44 @@ impl Monitor {
     /// # Cancel safety
     /// This method is cancel safe. It has no side effects.
     pub async fn health(&self) -> Health {
-        Health(self.report().await.map_or_else(|why| vec![why], |report| report.not_ready))
+        match self.report().await {
+            Ok(report) => Health { is_live: report.is_live(), not_ready: report.not_ready },
+            Err(why) => Health { is_live: false, not_ready: vec![why] },
+        }
     }
 }
 
 /// The result of [`Monitor::health`]. It displays as `ready`, or as the reasons against that.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Health(Vec<NotReady>);
+pub struct Health {
+    is_live: bool,
+    not_ready: Vec<NotReady>,
+}
 
 impl Health {
-    /// Returns whether the member's event loop runs. If not, restart the process. Liveness does not
-    /// depend on other members, so a partition or a lost quorum causes no restarts.
+    /// Returns whether the member's event loop runs, and no reader is [stuck](NotReady::ReaderStuck).
+    /// If not, restart the process. Liveness does not depend on other members, so a partition or a
+    /// lost quorum causes no restarts.
     pub fn is_live(&self) -> bool {
-        !self.0.iter().any(|why| matches!(why, NotReady::Stopped | NotReady::Unresponsive))
+        self.is_live
     }
 
     /// Returns whether the member is in the group, has its state, has a quorum if it needs one, can
-    /// run its RPC handlers, has working storage if it is a replica, and is not shutting down.
+    /// run its RPC handlers, has working storage if it is a replica, has no stuck reader, and is not
+    /// shutting down.
     pub fn is_ready(&self) -> bool {
-        self.0.is_empty()
+        self.not_ready.is_empty()
     }
 
     /// Returns the reasons why the member is not ready.
     pub fn not_ready(&self) -> &[NotReady] {
-        &self.0
+        &self.not_ready
     }
 }
 
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let reasons: Vec<String> = self.0.iter().map(NotReady::to_string).collect();
+        let reasons: Vec<String> = self.not_ready.iter().map(NotReady::to_string).collect();
         if self.is_ready() { f.write_str("ready") } else { f.write_str(&reasons.join(", ")) }
     }
 }

@@ -16,7 +16,8 @@ impl Monitor {
     /// | `GET /healthz` | 200 if the member [is live](crate::Health::is_live), else 503 and the reason |
     /// | `GET /readyz` | 200 if it [is ready](crate::Health::is_ready), else 503 and the reasons |
     ///
-    /// The routes have no authentication, and the metrics contain the names of members and RPC methods.
+    /// The routes have no authentication, and the metrics contain the names of members, topics and RPC
+    /// methods.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         Router::new()
             .route("/metrics", get(metrics))

@@ -30,7 +30,7 @@
 //!   from another partition, are not replayed; a [`Gap`] marks where messages may be missing.
 //! - Only subscribers apply backpressure. A topic may use three quarters of a publisher's flow
 //!   control credit, so one subscription that is not read blocks only its own topic. The
-//!   subscriber's member then logs `RG0437`.
+//!   subscriber's member then logs `RG0437`. [`Overflow`] offers other policies.
 //! - JGroups members would mistake topic messages for their application's, so publishing fails while
 //!   the view contains one. A JGroups member that joins while a message is queued can receive it.
 

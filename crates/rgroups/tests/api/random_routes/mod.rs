@@ -21,7 +21,7 @@ const CI_SEEDS: u64 = 36;
 const EXAMPLES: usize = 4;
 
 /// How often each rule must be applied, or each situation occur, per [`CI_SEEDS`] seeds.
-const FLOORS: [(&str, u64); 23] = [
+const FLOORS: [(&str, u64); 24] = [
     ("order", 5_000),
     ("total-order", 500),
     ("backlog", 2_000),
@@ -43,6 +43,7 @@ const FLOORS: [(&str, u64); 23] = [
     ("graceful leave", 5),
     ("gap: dropped", 20),
     ("gap: overflow", 10),
+    ("gap: cut off", 5),
     ("gap: member lost", 5),
     ("gap: separated", 5),
 ];

@@ -85,7 +85,7 @@ fn check_total_order(history: &History, reader: &Reader, report: &mut Report) {
     let Some(other) = peers.max_by_key(|other| other.reads.len()) else { return };
     // After a gap, the two may have installed different views.
     let gaps = reader.gaps.iter().chain(&other.gaps);
-    let gaps = gaps.filter(|(_, gap)| !matches!(gap, Gap::Overflow { .. }));
+    let gaps = gaps.filter(|(_, gap)| !matches!(gap, Gap::Overflow { .. } | Gap::CutOff));
     let first_gap = gaps.map(|(time, _)| *time).min().unwrap_or(NEVER);
     let times: BTreeMap<_, _> = other.reads.iter().map(|(time, id)| (*id, *time)).collect();
     let mut previous = None;

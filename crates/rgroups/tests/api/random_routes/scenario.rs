@@ -112,7 +112,7 @@ fn config(settings: Settings) -> Config {
 
 /// Joins with a random set of subscriptions.
 async fn join(app: App, settings: Settings) {
-    use Behaviour::{DropOldest, Dropping, Failing, Panicking, Replica, Replying, Slow};
+    use Behaviour::{DropOldest, Dropping, Failing, Hanging, Panicking, Replica, Replying, Slow};
     let mut builder =
         serve(&app, app.host.builder_with(config(settings)).inbound_limit(INBOUND_LIMIT));
     let mut plan = vec![
@@ -121,6 +121,9 @@ async fn join(app: App, settings: Settings) {
     ];
     if app.below(2) == 0 {
         plan.push((app.pick_topic(), Replying(app.pick_topic())));
+    }
+    if app.below(3) == 0 {
+        plan.push((app.pick_topic(), Hanging));
     }
     let mut subscribers = Vec::new();
     for (topic, behaviour) in plan {

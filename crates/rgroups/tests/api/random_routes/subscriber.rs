@@ -10,6 +10,9 @@ use std::panic::resume_unwind;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// How often a subscription hangs at most, so that a run ends.
+const MAX_HANGS: usize = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behaviour {
     /// Starts from another member's state, and provides its own.
@@ -18,6 +21,8 @@ pub(super) enum Behaviour {
     Replying(&'static str),
     Slow,
     DropOldest,
+    /// Sometimes stops for longer than its `Overflow::CutOff` allows.
+    Hanging,
     /// Calls `fail` for some messages.
     Failing,
     /// Panics at some message, and subscribes again later.
@@ -68,6 +73,16 @@ impl Worker {
         self.app.shared().history.readers[self.reader].consumed.insert(id, now);
     }
 
+    /// Withdraws the consumption of a message that has ended at this instant. The cut-off had failed it.
+    fn forget_cut_off_message(&self) {
+        let now = self.app.now();
+        let reader = &mut self.app.shared().history.readers[self.reader];
+        let Some((_, last)) = reader.reads.last() else { return };
+        if reader.consumed.get(last).is_some_and(|time| time.elapsed == now.elapsed) {
+            reader.consumed.remove(last);
+        }
+    }
+
     fn record_end(&self) {
         let now = self.app.now();
         self.app.shared().history.readers[self.reader].end = now;
@@ -112,6 +127,9 @@ impl Subscriber {
         if behaviour == Behaviour::DropOldest {
             subscription = subscription.with_overflow(Overflow::DropOldest(1 + app.below(4)));
         }
+        if behaviour == Behaviour::Hanging {
+            subscription = subscription.with_overflow(Overflow::CutOff(secs(1)));
+        }
         let delay = match behaviour {
             Behaviour::Slow | Behaviour::DropOldest => ms(app.pick(&[10, 30])),
             _ => ms(app.pick(&[0, 0, 3])),
@@ -152,10 +170,14 @@ impl Subscriber {
         if self.behaviour == Behaviour::Replica {
             self.fetch_state().await;
         }
+        let mut hangs = 0;
         while let Some(item) = self.subscription.next().await {
             let payload = match item {
                 Item::Message(message) => message.value,
                 Item::Gap(gap) => {
+                    if gap == Gap::CutOff {
+                        worker.forget_cut_off_message();
+                    }
                     self.record_gap(gap);
                     continue;
                 }
@@ -168,6 +190,11 @@ impl Subscriber {
             let misbehaves = app.below(15) == 0;
             match self.behaviour {
                 Behaviour::Failing if misbehaves => self.subscription.fail(),
+                Behaviour::Hanging if misbehaves && hangs < MAX_HANGS => {
+                    hangs += 1;
+                    sleep(ms(app.pick(&[500, 1_500, 3_500]))).await;
+                    worker.record_consumed(payload.0);
+                }
                 Behaviour::Panicking if misbehaves => {
                     app.count("subscriber panicked");
                     worker.record_end();
@@ -194,6 +221,7 @@ impl Subscriber {
         let app = &self.worker.app;
         let (situation, has_cause) = match gap {
             Gap::Overflow { .. } => ("gap: overflow", self.behaviour == Behaviour::DropOldest),
+            Gap::CutOff => ("gap: cut off", self.behaviour == Behaviour::Hanging),
             Gap::Separated => ("gap: separated", app.is_after_fault()),
             Gap::MemberLost { .. } => ("gap: member lost", app.is_after_fault()),
             Gap::Dropped { .. } => ("gap: dropped", app.may_lose_messages()),

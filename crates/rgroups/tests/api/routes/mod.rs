@@ -3,6 +3,7 @@
 //! `flow_control`, `sync_sends` and `flush` run each requirement on every kind of route that it
 //! applies to. Their `Requirements:` lines are listed in `docs/reference/verification.md`.
 
+mod exclusion;
 mod fan_out;
 mod flow_control;
 mod flush;
@@ -15,6 +16,7 @@ mod outcome;
 mod replies;
 mod route;
 mod spans;
+mod stuck_readers;
 mod subscriptions;
 mod sync_sends;
 mod topic_state;
