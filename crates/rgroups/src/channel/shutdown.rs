@@ -8,6 +8,7 @@ use rgroups_core::Time;
 use super::Channel;
 use crate::coop;
 use crate::driver::command_queue::Request;
+use crate::driver::delivery::ReaderDrain;
 use crate::driver::shared::{ChannelStatus, Shared};
 use crate::types::error::CloseError;
 
@@ -43,6 +44,11 @@ impl Channel {
     ///    [`Election::while_leader`](crate::Election::while_leader) are cancelled. Running RPC
     ///    handlers and the jobs of [`Lock::run`](crate::Lock::run) may finish, and can still use the
     ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
+    ///
+    ///    Subscriptions and [`Events`](crate::Events) may consume the messages that have arrived. The
+    ///    drain gives up on a stream after a quarter of its time without progress. It gives a
+    ///    subscription that was never polled 100 ms, and then only logs `RG0455`. It ignores the streams
+    ///    that the calling task reads, and `Events` that were never polled.
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
     ///    its seat over. That takes at most 10 s, unless the store would lose its majority.
@@ -54,7 +60,8 @@ impl Channel {
     ///
     /// # Errors
     /// Returns [`CloseError::Abandoned`] if handlers or jobs were still running,
-    /// [`CloseError::Undelivered`] if accepted messages may be lost, and
+    /// [`CloseError::Undelivered`] if accepted messages may be lost,
+    /// [`CloseError::Unconsumed`] if a stream did not consume the messages that had arrived, and
     /// [`CloseError::Unconfirmed`] if the leave was not confirmed in time.
     ///
     /// # Cancel safety
@@ -86,6 +93,7 @@ impl Channel {
         if takes_one_way_calls {
             shared.clock.sleep_until(began + IN_FLIGHT_GRACE.min(drain / 2)).await;
         }
+        let messages = ReaderDrain::begin(shared).finish(shared, began + drain).await;
         let is_drained = shared.clock.timeout_at(began + drain, shared.work.idle()).await.is_some();
         let running = shared.work.running();
         drop(leave);
@@ -103,6 +111,7 @@ impl Channel {
             None if status == ChannelStatus::Unconfirmed => {
                 Err(CloseError::Unconfirmed(shared.clock.now().since(began)))
             }
+            None if messages > 0 => Err(CloseError::Unconsumed { messages }),
             None => Ok(()),
         }
     }

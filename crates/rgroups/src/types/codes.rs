@@ -503,6 +503,13 @@ pub const ALL: &[Code] = &[
         "find what the reader that RG0437 names waits for, or restart the process",
     ),
     code(
+        "RG0455",
+        None,
+        "the member left before the application had consumed the messages that had arrived",
+        "keep reading until the stream ends, give the shutdown more time, or drop unused \
+         subscriptions first",
+    ),
+    code(
         "RG0500",
         None,
         "the member is reachable from other hosts without authentication or encryption",

@@ -444,6 +444,15 @@ pub enum CloseError {
         /// The names of the members that blocked delivery.
         blocked_on: String,
     },
+    /// A stream that another task reads did not consume the messages that had arrived before the
+    /// shutdown. The member has left cleanly.
+    ///
+    /// The stream still yields them, but their senders no longer learn the result.
+    #[error("left the cluster before the application had consumed {messages} received messages")]
+    Unconsumed {
+        /// The number of messages. One counts once for each stream that has not consumed it.
+        messages: u64,
+    },
 }
 
 readable_debug!(CloseError);
@@ -454,6 +463,7 @@ impl Diagnose for CloseError {
             CloseError::Unconfirmed(_) => "RG0303",
             CloseError::Abandoned { .. } => "RG0320",
             CloseError::Undelivered { .. } => "RG0309",
+            CloseError::Unconsumed { .. } => "RG0455",
         }
     }
 }

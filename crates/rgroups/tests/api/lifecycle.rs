@@ -138,6 +138,7 @@ fn application_can_pump_a_member() {
         assert!(pump.pump(Duration::from_millis(10)) && Instant::now() < end);
     }
     assert_eq!(message(&mut b).text(), Some("by hand"));
+    events.ack();
     let leaving = thread::spawn(move || block_on(ch.close()));
     while pump.pump(Duration::from_millis(10)) {
         assert!(Instant::now() < end);

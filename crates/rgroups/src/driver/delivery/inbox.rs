@@ -59,6 +59,9 @@ struct State {
     /// The total weights that were added to `backlog`, and removed from it.
     received: u64,
     consumed: u64,
+    /// The same totals as numbers of messages.
+    received_messages: u64,
+    consumed_messages: u64,
     /// For the messages of the last refill: each arrival time, with the value of `received` after the
     /// messages that arrived then.
     arrivals: Vec<(Time, u64)>,
@@ -85,6 +88,8 @@ pub(crate) struct Inbox {
     is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
     buffered: [AtomicU64; 2],
+    /// The number of messages that the reader has consumed and not reported yet.
+    unreported: AtomicU64,
 }
 
 /// The member and the queue that an inbox belongs to.
@@ -114,6 +119,8 @@ impl Inbox {
             backlog: VecMap::new(),
             received: 0,
             consumed: 0,
+            received_messages: 0,
+            consumed_messages: 0,
             arrivals: Vec::new(),
             loans: Loans::default(),
             overflow: Overflow::default(),
@@ -129,6 +136,7 @@ impl Inbox {
             is_handling: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
+            unreported: 0.into(),
         })
     }
 
@@ -431,6 +439,7 @@ impl Inbox {
             }
             *state.backlog.entry(source_of(&batch)).or_default() += weight;
             state.received += weight;
+            state.received_messages += batch.len() as u64;
             match state.arrivals.last_mut() {
                 Some((at, end)) if arrived.since(*at) < ARRIVAL_PRECISION => *end = state.received,
                 _ => state.arrivals.push((arrived, state.received)),
@@ -475,6 +484,7 @@ impl Inbox {
         let mut state = self.lock();
         for claim in claims {
             state.consumed += claim.weight;
+            state.consumed_messages += u64::from(claim.consumed.messages);
             subtract(&mut state.backlog, claim.source(), claim.weight);
             match &claim.reporter {
                 Reporter::Share(share) if claim.consumed.disposition == Disposition::Failed => {
@@ -557,6 +567,24 @@ impl Inbox {
         unread + state.received - state.consumed
     }
 
+    #[inline]
+    pub(super) fn set_unreported(&self, messages: u64) {
+        self.unreported.store(messages, Relaxed);
+    }
+
+    /// Returns the number of messages that the application has consumed, and of those that remain.
+    pub(super) fn message_counts(&self) -> (u64, u64) {
+        let mut state = self.lock();
+        let consumed = state.consumed_messages + self.unreported.load(Relaxed);
+        let taken = state.received_messages.saturating_sub(consumed);
+        match self.subscribed(&mut state.phase) {
+            Some((queue, cursor)) if !self.is_cut_off() => {
+                (consumed, taken + queue.unread(cursor).0)
+            }
+            _ => (consumed, 0),
+        }
+    }
+
     pub(super) fn has_backlog(&self, kind: Backlog) -> bool {
         let mut state = self.lock();
         let has_taken = state.received > state.consumed;
@@ -624,6 +652,10 @@ impl Inbox {
         TaskId(self.task.load(Relaxed))
     }
 
+    pub(super) fn was_polled(&self) -> bool {
+        self.task.load(Relaxed) != 0
+    }
+
     #[inline]
     pub(crate) fn set_handling(&self, is_handling: bool) {
         self.is_handling.store(is_handling, Relaxed);
@@ -688,6 +720,7 @@ impl State {
     fn count(&mut self, source: Source, weight: u64) {
         *self.backlog.entry(source).or_default() += weight;
         self.received += weight;
+        self.received_messages += 1;
     }
 
     fn append_snapshot_request(&mut self, position: u64, request: SnapshotRequest) {

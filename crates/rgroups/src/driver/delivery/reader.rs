@@ -39,8 +39,9 @@ pub(crate) struct Reader {
     position: Option<i64>,
     /// The messages that were returned and are not consumed yet.
     held: Vec<Claim>,
-    /// The consumed messages that have not been reported to the driver, and their weight.
+    /// The consumed messages that have not been reported to the driver, their number and their weight.
     unreported: Vec<Claim>,
+    unreported_messages: u64,
     unreported_weight: u64,
     /// The result of the messages that are unread when the reader is dropped.
     pub(crate) unread_disposition: Disposition,
@@ -65,6 +66,7 @@ impl Reader {
             position: None,
             held: Vec::new(),
             unreported: Vec::new(),
+            unreported_messages: 0,
             unreported_weight: 0,
             unread_disposition: Disposition::Failed,
         }
@@ -338,17 +340,22 @@ impl Reader {
         let mut is_awaited = false;
         for claim in self.held.drain(..) {
             is_awaited |= claim.consumed.rsvp || claim.consumed.reassembled.is_some();
+            self.unreported_messages += u64::from(claim.consumed.messages);
             self.unreported_weight += claim.weight;
             claim.add_to(&mut self.unreported);
         }
         let threshold = self.inbox.binding().map_or(0, |binding| binding.limits.report_threshold);
         if is_awaited || self.unreported_weight >= threshold {
             self.report(caller);
+        } else {
+            self.inbox.set_unreported(self.unreported_messages);
         }
     }
 
     fn report(&mut self, caller: Caller) {
+        self.unreported_messages = 0;
         self.unreported_weight = 0;
+        self.inbox.set_unreported(0);
         self.inbox.release(&mut self.unreported, caller);
     }
 }

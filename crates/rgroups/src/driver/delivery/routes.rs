@@ -126,6 +126,11 @@ impl Routes {
         }
     }
 
+    /// Returns the inboxes with unconsumed messages.
+    pub(super) fn backlogged(&self) -> Vec<Arc<Inbox>> {
+        self.backlogged.query(self)
+    }
+
     /// Returns the inboxes whose unconsumed messages hold credit.
     pub(crate) fn holding_credit(&self) -> Vec<Arc<Inbox>> {
         self.holding_credit.query(self)
@@ -140,7 +145,7 @@ impl Routes {
     /// Returns the inbox with the most unconsumed bytes of each route that has any.
     pub(crate) fn slowest_readers(&self) -> Vec<Arc<Inbox>> {
         let mut slowest = BTreeMap::<Route, (u64, Arc<Inbox>)>::new();
-        for inbox in self.backlogged.query(self) {
+        for inbox in self.backlogged() {
             let unconsumed = inbox.unconsumed();
             if slowest.get(&inbox.route).is_none_or(|(most, _)| unconsumed > *most) {
                 slowest.insert(inbox.route.clone(), (unconsumed, inbox));
@@ -157,7 +162,7 @@ impl Routes {
     /// Returns the backlog of each topic that has one.
     pub(crate) fn topic_backlogs(&self, now: Time) -> BTreeMap<String, TopicReport> {
         let mut topics = BTreeMap::<String, TopicReport>::new();
-        for inbox in self.backlogged.query(self) {
+        for inbox in self.backlogged() {
             if inbox.route.is(RouteKind::Topic) {
                 let age = inbox.oldest_arrival().map(|at| now.since(at)).unwrap_or_default();
                 let topic = topics.entry(inbox.route.name()).or_default();

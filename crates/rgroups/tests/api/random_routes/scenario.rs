@@ -2,7 +2,7 @@
 
 use super::app::{App, Payload, Shared, TOPICS};
 use super::filter::Filter;
-use super::history::{History, Kind, Member, NEVER, Settings, Status};
+use super::history::{History, Kind, Member, NEVER, Settings, Status, Time};
 use super::oracles::Report;
 use super::subscriber::{Behaviour, Subscriber, serve};
 use crate::random_network::Network;
@@ -155,12 +155,30 @@ fn has_state(app: &App) -> bool {
 }
 
 async fn leave(app: App) {
+    let began = app.now();
     let result = app.channel().shutdown(secs(30)).await;
     if result.is_ok() {
         app.count("graceful leave");
         app.set_status(Status::Left);
+        check_drain(&app, began);
     }
     app.expect("leave-succeeds", result.is_ok() || app.is_after_fault(), result);
+}
+
+/// Requires that the subscriptions have finished the messages that they had read by `began`.
+fn check_drain(app: &App, began: Time) {
+    let Shared { history, report, .. } = &mut *app.shared();
+    for reader in history.readers.iter().filter(|reader| reader.member == app.index) {
+        // The other behaviours also end messages without consuming them.
+        if !["Slow", "Replying"].iter().any(|name| reader.description.starts_with(name)) {
+            continue;
+        }
+        for (_, id) in reader.reads.iter().filter(|(time, _)| *time < began) {
+            report.expect("drain", reader.consumed.contains_key(id), || {
+                format!("{reader} was still handling {} after the shutdown", history.messages[*id])
+            });
+        }
+    }
 }
 
 struct Run {
