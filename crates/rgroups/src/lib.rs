@@ -115,6 +115,7 @@ pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
 pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
+pub use driver::task_id::separate_task;
 pub use driver::{Event, Step};
 pub use rgroups_core::Endpoint;
 pub use rgroups_core::types::metadata::MetadataError;

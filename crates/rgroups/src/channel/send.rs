@@ -124,7 +124,11 @@ impl Channel {
                 skips_gate,
             };
             let send = send::SendRequest { op: Some(op), deadline, ..message.clone().into() };
-            match commands.call(op, Command::Send(send), deadline, Some(charge), Some(path)).await {
+            let wait = self.shared().routes.blocked_sends.begin(op);
+            let result =
+                commands.call(op, Command::Send(send), deadline, Some(charge), Some(path)).await;
+            wait.complete();
+            match result {
                 OpResult::Sent => return Ok(()),
                 OpResult::Refused(reason) => return Err(refusal(reason)),
                 OpResult::Synced(outcome) => {

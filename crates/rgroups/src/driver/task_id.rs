@@ -2,14 +2,17 @@
 //! reads.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::hash::{Hash, Hasher};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 thread_local! {
     /// The id that [`TaskId::enter`] has set.
     static ENTERED: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
 
-/// A tokio task, a thread outside any task, or all handlers of one RPC method.
+/// A tokio task, a thread outside any task, a [`separate_task`], or all handlers of one RPC method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId(pub(super) u64);
 
@@ -46,6 +49,46 @@ impl TaskId {
         let _restore = Restore(ENTERED.replace(Some(self)));
         run()
     }
+}
+
+/// Runs `future` in place, but lets rgroups treat it as a task of its own.
+///
+/// rgroups assumes that a task which has read a message and then waits in a send is replying to it.
+/// It uses that to resolve cycles among readers, and reports those that remain as
+/// [`SendError::Deadlock`](crate::SendError::Deadlock). The assumption is wrong if one task runs a
+/// reader and an unrelated sender concurrently, with `select!`, `join!` or an executor other than
+/// tokio. rgroups notices that once the task polls the stream while a send waits. Wrapping either of
+/// the two in this function is certain, and takes effect from the start.
+///
+/// Do not separate a reader from the replies that it awaits.
+///
+/// ```
+/// use rgroups::topic::{Subscription, Topic, TopicError};
+///
+/// async fn run(mut orders: Subscription<u32>, prices: Topic<u32>) -> Result<(), TopicError> {
+///     let read = async {
+///         while let Some(order) = orders.next().await {
+///             println!("{order:?}");
+///         }
+///     };
+///     let publish = rgroups::separate_task(async {
+///         for price in 0..1_000 {
+///             prices.publish(&price).await?;
+///         }
+///         Ok(())
+///     });
+///     tokio::join!(read, publish).1
+/// }
+/// ```
+///
+/// # Cancel safety
+/// This function is as cancel safe as `future`.
+pub async fn separate_task<F: IntoFuture>(future: F) -> F::Output {
+    // These ids lie between the numbers of tokio and the results of `TaskId::of`.
+    static NEXT: AtomicU64 = AtomicU64::new(1 << 62);
+    let id = TaskId(NEXT.fetch_add(1, Ordering::Relaxed));
+    let mut future = pin!(future.into_future());
+    poll_fn(|cx| id.enter(|| future.as_mut().poll(cx))).await
 }
 
 /// Extracts the number of a tokio task id, which has no accessor.

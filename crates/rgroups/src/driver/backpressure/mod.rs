@@ -5,10 +5,12 @@
 //! in a cycle of the [wait-for graph](wait_graph) sends from the reply reserve, and so reads on.
 //! Its route is paused meanwhile, which bounds the requests that it has to answer.
 
+mod rations;
 mod reports;
 mod wait_graph;
 mod waits;
 
+use self::rations::Rations;
 use self::reports::Reports;
 use self::wait_graph::{Pauses, WaitGraph};
 use self::waits::{LocalWaits, Wait, Waits, credit_blockers};
@@ -62,6 +64,7 @@ pub(super) struct Backpressure {
     next_gate_event: Option<Time>,
     /// The size of the reply reserve in bytes, or 0 while it is not in use.
     reserve_size: u64,
+    rations: Rations,
     /// Since when each send has been in a cycle with the reserve used up.
     deadlocked: BTreeMap<OpId, Time>,
     /// The consumed messages of JGroups members, which cannot be paused, while the reserve is in use.
@@ -80,6 +83,7 @@ impl Backpressure {
             last_change: Time::ZERO,
             next_gate_event: None,
             reserve_size: 0,
+            rations: Rations::default(),
             deadlocked: BTreeMap::new(),
             withheld: Vec::new(),
             reader_waits: true,
@@ -254,6 +258,7 @@ impl Backpressure {
     ) -> Vec<BlockedRoute> {
         self.last_check = now;
         let shared = Arc::clone(&self.shared);
+        self.rations.review();
         let mut waits = waits_in_stack(now, node, pending);
         let blocked =
             shared.commands.with_gate(|gate| self.check_gate(now, node, gate, &mut waits));
@@ -411,26 +416,33 @@ impl Backpressure {
         let credit = self.shared.inbox_limits.credit_per_sender.saturating_mul(members);
         for (index, (inbox, wait)) in readers.iter().enumerate() {
             let start = (self.shared.local.0, index);
-            if wait.one_way.is_empty() || self.graph.cycle(start, Pauses::Wait).is_none() {
+            let sends = wait.blocking(inbox);
+            if sends.is_empty() || self.graph.cycle(start, Pauses::Wait).is_none() {
                 continue;
             }
             let is_at_gate = self.graph.reader(start).waits_on.is_some();
             if !inbox.is_handling() {
                 // The loop sends in response to a view or a timer, and has the overdraft for that.
                 if is_at_gate {
-                    verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::SkipGate)));
+                    verdicts.extend(sends.iter().map(|op| (*op, Verdict::SkipGate)));
                 }
                 continue;
             }
             in_cycle.push(Arc::clone(inbox));
             let size = credit.saturating_add(inbox.unconsumed()).saturating_mul(2);
             self.reserve_size = self.reserve_size.max(size);
+            let concurrent_send = inbox.concurrent_send();
             if used < self.reserve_size {
-                verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::UseReserve)));
+                if concurrent_send.is_none_or(|send| self.rations.grant(now, inbox, send)) {
+                    verdicts.extend(sends.iter().map(|op| (*op, Verdict::UseReserve)));
+                }
             } else if is_at_gate {
-                verdicts.extend(wait.one_way.iter().map(|op| (*op, Verdict::SkipGate)));
-            } else if let Some(cycle) = self.graph.cycle(start, Pauses::Ignored) {
-                for &op in &wait.one_way {
+                verdicts.extend(sends.iter().map(|op| (*op, Verdict::SkipGate)));
+            } else if let Some(cycle) = self.graph.cycle(start, Pauses::Ignored)
+                // The reader of a multiplexed task may be merely slow.
+                && concurrent_send.is_none()
+            {
+                for op in sends {
                     let since = earlier.get(&op).copied().unwrap_or(now);
                     self.deadlocked.insert(op, since);
                     if now.since(since) >= CONFIRM_AFTER {

@@ -24,6 +24,19 @@ pub(super) struct Wait {
     pub(super) has_awaited: bool,
 }
 
+impl Wait {
+    /// Returns the one-way operations that may keep `inbox` from being read.
+    pub(super) fn blocking(&self, inbox: &Inbox) -> Vec<OpId> {
+        let concurrent = inbox.concurrent_send();
+        self.one_way.iter().copied().filter(|op| Some(*op) > concurrent).collect()
+    }
+
+    /// Returns whether flow control may keep `inbox` from being read.
+    fn blocks(&self, inbox: &Inbox) -> bool {
+        !self.by.is_empty() && (self.has_awaited || !self.blocking(inbox).is_empty())
+    }
+}
+
 /// The waits of each task, by the route that blocks them (`None`: credit) and their destination.
 pub(super) type Waits = BTreeMap<TaskId, BTreeMap<(Option<Route>, Dest), Wait>>;
 
@@ -84,7 +97,7 @@ impl<'a> LocalWaits<'a> {
                 }
             }
             let Some(of_task) = waits.get(&inbox.task()) else { continue };
-            if of_task.values().all(|wait| wait.by.is_empty()) {
+            if !of_task.values().any(|wait| wait.blocks(inbox)) {
                 continue;
             }
             let backlog = inbox.backlog();
@@ -93,7 +106,7 @@ impl<'a> LocalWaits<'a> {
                 senders = stack.group().members().to_vec();
             }
             for ((route, _), wait) in of_task {
-                if wait.by.is_empty() || senders.is_empty() {
+                if !wait.blocks(inbox) || senders.is_empty() {
                     continue;
                 }
                 local.readers.push((inbox, wait));

@@ -84,9 +84,12 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Returns whether `task` handles a message of one of the readers.
+    /// Returns whether `task` handles a message of one of the readers. A
+    /// [multiplexed](Inbox::concurrent_send) task must ask the driver for each send.
     pub(super) fn serves(&self, task: TaskId) -> bool {
-        self.readers.iter().any(|inbox| inbox.task() == task && inbox.is_handling())
+        self.readers.iter().any(|inbox| {
+            inbox.task() == task && inbox.is_handling() && inbox.concurrent_send().is_none()
+        })
     }
 }
 

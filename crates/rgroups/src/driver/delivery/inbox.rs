@@ -14,13 +14,14 @@ use crate::driver::command_queue::Caller;
 use crate::driver::mutant::Mutant;
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
+use crate::driver::waiting_tasks::{Waiting, WaitingTasks};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::{Gap, Overflow};
 use rgroups_core::node::send_cost;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{Route, RouteKind};
-use rgroups_core::{Disposition, Time, Uuid, VecMap};
+use rgroups_core::{Disposition, OpId, Time, Uuid, VecMap};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -84,6 +85,9 @@ pub(crate) struct Inbox {
     /// The [`TaskId`] of the last poll, and whether it returned a message.
     task: AtomicU64,
     is_handling: AtomicBool,
+    /// The newest send of that task that was blocked during a poll. No other lock is taken while this
+    /// one is held.
+    concurrent_send: std::sync::Mutex<Option<Arc<Waiting>>>,
     /// Whether the phase is [`Phase::CutOff`], which the reader checks without the lock.
     is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
@@ -99,11 +103,12 @@ pub(super) struct Binding {
     id: u64,
     queue: SharedQueue,
     pub(super) credit: Arc<HeldCredit>,
+    blocked_sends: Arc<WaitingTasks>,
 }
 
 /// Totals that change whenever a reader takes or consumes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// The weight of the messages that were returned to the application.
     read: u64,
     consumed: u64,
@@ -134,6 +139,7 @@ impl Inbox {
             binding: OnceLock::new(),
             task: 0.into(),
             is_handling: AtomicBool::new(false),
+            concurrent_send: Default::default(),
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
             unreported: 0.into(),
@@ -145,16 +151,18 @@ impl Inbox {
     }
 
     /// Makes this a reader of `queue`. Returns false if the inbox already belongs to a member.
-    pub(super) fn bind(
-        self: &Arc<Self>,
-        id: u64,
-        limits: InboxLimits,
-        queue: &SharedQueue,
-    ) -> bool {
+    pub(super) fn bind(self: &Arc<Self>, id: u64, shared: &Shared, queue: &SharedQueue) -> bool {
         let mut state = self.lock();
         let mut locked = queue.lock();
         let credit = Arc::clone(&locked.credit);
-        if self.binding.set(Binding { limits, id, queue: queue.clone(), credit }).is_err() {
+        let binding = Binding {
+            limits: shared.inbox_limits,
+            id,
+            queue: queue.clone(),
+            credit,
+            blocked_sends: Arc::clone(&shared.routes.blocked_sends),
+        };
+        if self.binding.set(binding).is_err() {
             return false;
         }
         let retention = state.retention();
@@ -617,7 +625,7 @@ impl Inbox {
         self.binding().is_some_and(|binding| binding.credit.total() > 0)
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         self.progress_in(&self.lock())
     }
 
@@ -638,6 +646,35 @@ impl Inbox {
         }
         let (queue, cursor) = self.subscribed(&mut state.phase)?;
         queue.next_arrival(cursor)
+    }
+
+    /// Records that the current task polls the reader.
+    #[inline]
+    pub(super) fn note_poll(&self) {
+        let task = TaskId::current();
+        self.set_task(task);
+        if let Some(send) = self.binding().and_then(|binding| binding.blocked_sends.newest_of(task))
+        {
+            *self.lock_concurrent_send() = Some(send);
+        }
+    }
+
+    fn lock_concurrent_send(&self) -> std::sync::MutexGuard<'_, Option<Arc<Waiting>>> {
+        self.concurrent_send.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the newest send that was blocked while its task polled this reader. Neither it nor an
+    /// earlier send keeps the reader from reading, and the task is *multiplexed*: it reads and sends
+    /// concurrently.
+    ///
+    /// A cancelled send does not count. A loop over `select!` cancels it to handle the message.
+    pub(crate) fn concurrent_send(&self) -> Option<OpId> {
+        self.lock_concurrent_send().as_ref().filter(|send| !send.is_cancelled()).map(|send| send.op)
+    }
+
+    /// Assumes again that the sends of the reader's task block it.
+    pub(crate) fn forget_concurrent_send(&self) {
+        *self.lock_concurrent_send() = None;
     }
 
     #[inline]

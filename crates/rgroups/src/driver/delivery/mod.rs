@@ -23,7 +23,7 @@ mod share;
 mod snapshot_role;
 mod stalled_readers;
 
-pub(crate) use inbox::Inbox;
+pub(crate) use inbox::{Inbox, Progress};
 pub(crate) use item::{Item, SnapshotRequest};
 pub(crate) use limits::InboxLimits;
 pub(crate) use reader::{Delivery, Reader};

@@ -5,7 +5,6 @@ use super::receipt::{Claim, Receipt, Reporter};
 use super::share::Share;
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
-use crate::driver::task_id::TaskId;
 use crate::{Address, Event, Message};
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
@@ -119,7 +118,7 @@ impl Reader {
         waker: Option<&Waker>,
         mut take: impl FnMut(&mut Self) -> Option<T>,
     ) -> Poll<Option<T>> {
-        self.inbox.set_task(TaskId::current());
+        self.inbox.note_poll();
         if self.inbox.is_cut_off() {
             self.resume();
         }

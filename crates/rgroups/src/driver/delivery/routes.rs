@@ -5,6 +5,7 @@ use super::held_credit::HeldCredit;
 use super::queue::SharedQueue;
 use super::{Inbox, Item};
 use crate::driver::shared::Shared;
+use crate::driver::waiting_tasks::WaitingTasks;
 use crate::log::log;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
@@ -37,6 +38,8 @@ pub(crate) struct Routes {
     holding_credit: BacklogIndex,
     /// Whether a backlog has shrunk since the driver last looked.
     has_progress: AtomicBool,
+    /// The sends that wait for flow control.
+    pub(crate) blocked_sends: Arc<WaitingTasks>,
     pub(crate) dropped_over_limit: AtomicU64,
     /// The number of framed one-way calls that were passed to handlers. The stack does not see them.
     pub(crate) one_way_calls: AtomicU64,
@@ -50,6 +53,7 @@ impl Default for Routes {
             backlogged: BacklogIndex::new(Backlog::Any),
             holding_credit: BacklogIndex::new(Backlog::WithCredit),
             has_progress: AtomicBool::new(false),
+            blocked_sends: Arc::default(),
             dropped_over_limit: 0.into(),
             one_way_calls: 0.into(),
         }
@@ -69,7 +73,7 @@ impl Routes {
         let route = &inbox.route;
         let existing = table.queues.get(route).cloned();
         let queue = existing.unwrap_or_else(|| SharedQueue::new(shared, route.clone()));
-        if !inbox.bind(id, shared.inbox_limits, &queue) {
+        if !inbox.bind(id, shared, &queue) {
             return false;
         }
         let has_readers = queue.lock().has_readers();

@@ -13,6 +13,7 @@ mod gaps;
 mod handlers;
 mod isolation;
 mod member;
+mod multiplexed;
 mod outcome;
 mod replies;
 mod route;
