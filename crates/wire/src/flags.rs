@@ -50,8 +50,8 @@ bitflags! {
         /// The state that the receiver obtained by state transfer lacks this message, but includes
         /// later messages from the same sender.
         const MISSING_FROM_STATE = 32;
-        /// The sender already waits for a reply to this message. A member that leaves therefore
-/// need not wait for a separate confirmation that the message was delivered.
+        /// A member that leaves need not wait for a confirmation that the message was delivered,
+        /// because its sender waits for a reply, or because it matters only to a running member.
         const AWAITED = 64;
         /// Protocol traffic that never waits for capacity in a send window. The sending protocol
         /// bounds its volume.

@@ -304,8 +304,6 @@ pub struct WaitStatus {
     pub starved: Vec<Uuid>,
     /// The routes on which senders must pause, because their readers use the reply reserve.
     pub paused: Vec<Route>,
-    /// Whether the member is shutting down, and wants no further one-way calls.
-    pub is_draining: bool,
 }
 
 /// A reader whose task waits for flow control.

@@ -39,11 +39,13 @@ impl Drop for Leave<'_> {
 impl Channel {
     /// Shuts the member down gracefully, within `timeout`. This closes every handle to it.
     ///
-    /// 1. **Drain.** New RPCs are refused with
-    ///    [`RpcError::ShuttingDown`](crate::rpc::RpcError::ShuttingDown), and the jobs of
-    ///    [`Election::while_leader`](crate::Election::while_leader) are cancelled. Running RPC
-    ///    handlers and the jobs of [`Lock::run`](crate::Lock::run) may finish, and can still use the
-    ///    channel. Half of `timeout`, at most 2 s, is reserved for the following steps.
+    /// 1. **Drain.** The member announces the shutdown, so that
+    ///    [role views](crate::RoleViews) omit it. Awaited RPCs that have not started are refused with
+    ///    [`RpcError::ShuttingDown`](crate::rpc::RpcError::ShuttingDown). Running RPC handlers,
+    ///    accepted one-way and totally ordered calls, and the jobs of [`Lock::run`](crate::Lock::run)
+    ///    may finish, and can still use the channel. The jobs of
+    ///    [`Election::while_leader`](crate::Election::while_leader) are cancelled after the last handler.
+    ///    Half of `timeout`, at most 2 s, is reserved for the following steps.
     ///
     ///    Subscriptions and [`Events`](crate::Events) may consume the messages that have arrived. The
     ///    drain gives up on a stream after a quarter of its time without progress. It gives a
@@ -86,13 +88,13 @@ impl Channel {
         let began = shared.clock.now();
         let leave = Leave(shared, until);
         let takes_one_way_calls = shared.routes.one_way_calls.load(Ordering::Relaxed) > 0;
-        shared.work.start_draining();
-        if takes_one_way_calls || shared.work.running() > 0 {
-            shared.commands.push(Request::AnnounceDrain);
-        }
+        // The grace period counts as a request, so that no leadership passes during it.
+        let in_flight = shared.work.begin_request();
+        shared.start_draining();
         if takes_one_way_calls {
             shared.clock.sleep_until(began + IN_FLIGHT_GRACE.min(drain / 2)).await;
         }
+        drop(in_flight);
         let messages = ReaderDrain::begin(shared).finish(shared, began + drain).await;
         let is_drained = shared.clock.timeout_at(began + drain, shared.work.idle()).await.is_some();
         let running = shared.work.running();

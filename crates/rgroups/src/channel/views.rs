@@ -1,7 +1,7 @@
 //! A subscription to the installed view.
 
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use crate::driver::shared::Shared;
 use crate::watch::{Listener, stream};
@@ -32,9 +32,8 @@ impl Views {
     }
 
     /// Restricts the stream to the members that have this [role](crate::ChannelBuilder::role).
-    pub fn with_role(mut self, role: impl Into<String>) -> RoleViews {
-        self.seen = None;
-        RoleViews { views: self, role: role.into(), seen: None }
+    pub fn with_role(self, role: impl Into<String>) -> RoleViews {
+        RoleViews { shared: self.shared, role: role.into(), seen: None, listener: self.listener }
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<View>> {
@@ -54,32 +53,37 @@ stream!([] Views => View);
 /// A [`Stream`](futures_core::Stream) of the members of one role, created by [`Views::with_role`].
 ///
 /// It yields the current members in view order, even if there are none, and then each change of that
-/// list. Otherwise it behaves like [`Views`].
+/// list. A member is omitted as soon as it announces its [shutdown](crate::Channel::shutdown), although
+/// it is still in the view. Otherwise the stream behaves like [`Views`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct RoleViews {
-    views: Views,
+    shared: Arc<Shared>,
     role: String,
     seen: Option<Vec<Address>>,
+    listener: Listener,
 }
 
 impl RoleViews {
     /// Returns the current members of the role and marks them as seen.
     pub fn latest(&mut self) -> Vec<Address> {
-        let members = self.views.latest().with_role(&self.role);
+        let members = self.shared.view.borrow().with_role(&self.role);
         self.seen = Some(members.clone());
         members
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<Address>>> {
-        while let Some(view) = ready!(self.views.poll_item(cx)) {
-            let members = view.with_role(&self.role);
-            if self.seen.as_ref() != Some(&members) {
-                self.seen = Some(members.clone());
-                return Poll::Ready(Some(members));
+        self.listener.poll(&self.shared.view, cx, |state| {
+            if state.closed {
+                return Some(None);
             }
-        }
-        Poll::Ready(None)
+            let members = state.with_role(&self.role);
+            if self.seen.as_ref() == Some(&members) {
+                return None;
+            }
+            self.seen = Some(members.clone());
+            Some(Some(members))
+        })
     }
 }
 

@@ -34,6 +34,9 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Adds the service's state to the member's report.
     fn report(&self, _shared: &Shared, _report: &mut MemberReport) {}
 
+    /// Refuses the work that has not started, because a shutdown has begun.
+    fn drain(&self, _shared: &Shared) {}
+
     /// Prepares for the member's leave, for at most `timeout`. Returns true if the service closes the
     /// command queue itself when it is done.
     fn delays_leave(&self, _shared: &Shared, _timeout: Duration) -> bool {

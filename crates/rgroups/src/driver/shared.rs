@@ -4,17 +4,19 @@ use super::Services;
 use super::runtime::{Clock, Spawner};
 use super::waiting_tasks::WaitingTasks;
 use super::work::Work;
-use crate::driver::command_queue::CommandQueue;
+use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::error::CloseError;
 use crate::types::stats::{Gauges, Stats};
+use crate::types::view::ROLE_KEY;
 use crate::watch::Watch;
 use crate::{Address, Evicted, View};
-use rgroups_core::Uuid;
 use rgroups_core::node::QueueId;
+use rgroups_core::services::rpc::Serve;
 use rgroups_core::types::state_contents::Contents;
+use rgroups_core::{ServiceRequest, Uuid};
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -41,11 +43,21 @@ pub(crate) struct ViewState {
     pub(crate) visible: Option<View>,
     /// The members that were not in the largest subgroup of the last merge.
     pub(crate) merged_minority: Vec<Address>,
+    /// The members that have announced that they are shutting down.
+    pub(crate) draining: Vec<Uuid>,
     /// Whether the channel has ended.
     pub(crate) closed: bool,
 }
 
 impl ViewState {
+    /// Returns the members that have this role and are not draining, in view order.
+    pub(crate) fn with_role(&self, role: &str) -> Vec<Address> {
+        let mut members =
+            self.visible.as_ref().map(|view| view.with_role(role)).unwrap_or_default();
+        members.retain(|member| !self.draining.contains(&member.0));
+        members
+    }
+
     /// Records `view`. Returns the view to report to the application of `local`, or `None` if the
     /// change concerns only members that are hidden from it.
     pub(crate) fn install(&mut self, view: &View, local: Address, is_rejoin: bool) -> Option<View> {
@@ -169,6 +181,20 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
+    /// Begins the drain of a shutdown.
+    pub(crate) fn start_draining(&self) {
+        self.work.start_draining();
+        if self.installed_view().metadata(self.local, ROLE_KEY).is_some() {
+            self.announce_drain();
+        }
+        self.services.all().iter().for_each(|service| service.drain(self));
+    }
+
+    /// Tells the other members to send no further requests. Idempotent.
+    pub(crate) fn announce_drain(&self) {
+        self.commands.push(Request::Command(Serve::Drain.detached()));
+    }
+
     /// Makes the member leave, after its services have prepared for at most `timeout`.
     pub(crate) fn leave(&self, timeout: std::time::Duration) {
         if !self.services.all().iter().any(|service| service.delays_leave(self, timeout)) {

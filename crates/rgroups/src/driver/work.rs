@@ -8,6 +8,8 @@ use crate::watch::Watch;
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     running: AtomicUsize,
+    /// The part of `running` that is RPC requests.
+    requests: AtomicUsize,
     draining: AtomicBool,
     /// Signals the start of the drain, and each job that ends during it.
     changed: Watch<()>,
@@ -15,12 +17,22 @@ pub(crate) struct Work {
 
 /// A running job. Dropping it marks the job as finished.
 #[derive(Debug)]
-pub(crate) struct Job(Arc<Work>);
+pub(crate) struct Job {
+    work: Arc<Work>,
+    is_request: bool,
+}
 
 impl Work {
     pub(crate) fn begin(self: &Arc<Self>) -> Job {
         self.running.fetch_add(1, SeqCst);
-        Job(Arc::clone(self))
+        Job { work: Arc::clone(self), is_request: false }
+    }
+
+    /// Like [`Work::begin`], for an RPC request.
+    pub(crate) fn begin_request(self: &Arc<Self>) -> Job {
+        self.running.fetch_add(1, SeqCst);
+        self.requests.fetch_add(1, SeqCst);
+        Job { work: Arc::clone(self), is_request: true }
     }
 
     pub(crate) fn running(&self) -> usize {
@@ -41,6 +53,13 @@ impl Work {
         self.changed.wait_for(|()| self.is_draining().then_some(())).await;
     }
 
+    /// Waits until a drain has begun and all RPC requests have ended.
+    #[cfg(feature = "store")]
+    pub(crate) async fn requests_drained(&self) {
+        let is_drained = || self.is_draining() && self.requests.load(SeqCst) == 0;
+        self.changed.wait_for(|()| is_drained().then_some(())).await;
+    }
+
     /// Waits, during a drain, until no job is running.
     pub(crate) async fn idle(&self) {
         self.changed.wait_for(|()| (self.running() == 0).then_some(())).await;
@@ -49,9 +68,12 @@ impl Work {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        self.0.running.fetch_sub(1, SeqCst);
-        if self.0.is_draining() {
-            self.0.changed.modify(|()| ());
+        if self.is_request {
+            self.work.requests.fetch_sub(1, SeqCst);
+        }
+        self.work.running.fetch_sub(1, SeqCst);
+        if self.work.is_draining() {
+            self.work.changed.modify(|()| ());
         }
     }
 }

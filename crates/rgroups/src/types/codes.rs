@@ -700,8 +700,8 @@ pub const ALL: &[Code] = &[
     code(
         "RG0808",
         None,
-        "the target refused the request because too many are running",
-        "make the handlers faster, or make fewer concurrent RPCs",
+        "a method is overloaded, and refused a request that it could not serve in time",
+        "repeat the RPC later or at another member; add members, raise Method::limit, or make the handlers faster",
     ),
     code(
         "RG0809",

@@ -4,7 +4,8 @@ use crate::simulated::{
     LEASE, begin, failure, join, ms, secs, simulate, size, start, start_leader_first, until, voter,
 };
 use futures_util::StreamExt;
-use rgroups::rpc::{CallError, Method, RpcError};
+use futures_util::future::join_all;
+use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::{ChannelBuilder, CloseError, CoordinationErrorKind, LockLoss};
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -31,6 +32,91 @@ fn shutdown_finishes_running_handlers_and_refuses_new_requests() {
         assert_eq!(refused, Err(RpcError::ShuttingDown(a.address()).into()));
         assert_eq!(tokio::join!(running, shutdown), (Ok(1), Ok(())));
         assert!(net.elapsed() - began < secs(3), "the shutdown ends with the last handler");
+    });
+}
+
+#[test]
+fn shutdown_refuses_the_requests_that_have_not_started() {
+    for is_in_order in [false, true] {
+        simulate(async |net| {
+            let serve = |builder: ChannelBuilder| {
+                let builder = if is_in_order { builder.serve_in_order() } else { builder };
+                builder.serve(WORK.limit(1), |_, millis| async move {
+                    sleep(ms(millis)).await;
+                    Ok(1)
+                })
+            };
+            let (_, [a, b]) = start(&net, serve).await;
+            let calls = begin(join_all((0..5).map(|_| a.call(b.address(), WORK, &1_500)))).await;
+            assert_eq!(b.shutdown(secs(4)).await, Ok(()));
+            let results = calls.await;
+            let refused = Err(RpcError::ShuttingDown(b.address()).into());
+            assert_eq!(results[0], Ok(1));
+            assert!(results[1..].iter().all(|result| *result == refused), "{results:?}");
+        });
+    }
+}
+
+#[test]
+fn requests_in_flight_during_a_shutdown_have_a_known_outcome() {
+    for loss in [0.0, 0.1] {
+        simulate(async |net| {
+            let serve = |builder: ChannelBuilder| builder.serve(WORK, |_, _| async { Ok(1) });
+            let (_, [_a, b, c]) = start(&net, serve).await;
+            net.set_latency(ms(20), ms(10));
+            net.set_loss(loss);
+            let calls = join_all((0..400).map(async |number| {
+                sleep(ms(number)).await;
+                b.call(c.address(), WORK, &0).await
+            }));
+            let shutdown = async {
+                sleep(ms(150)).await;
+                c.shutdown(secs(20)).await
+            };
+            let (results, closed) = tokio::join!(calls, shutdown);
+            assert_eq!(closed, Ok(()));
+            let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+            assert!(errors.len() > 200, "{}", errors.len());
+            assert_eq!(errors.iter().find(|error| error.may_have_run()), None);
+        });
+    }
+}
+
+#[test]
+fn draining_member_loses_its_role_at_once_even_for_a_joiner() {
+    simulate(async |net| {
+        let (_, [a, b, c]) = start(&net, |builder| worker(builder).role("worker")).await;
+        let mut workers = a.views().with_role("worker");
+        assert_eq!(workers.next().await.unwrap().len(), 3);
+        let _running = begin(a.call(b.address(), WORK, &8_000)).await;
+        let _shutdown = begin(b.shutdown(secs(60))).await;
+        let remaining = vec![a.address(), c.address()];
+        assert_eq!(workers.next().await.as_ref(), Some(&remaining));
+
+        let joiner = join(net.host("D").builder()).await;
+        sleep(ms(100)).await;
+        let role = Targets::Role("worker".into());
+        let responses = joiner.call_many(role, WORK, &0, CallOptions::default()).await.unwrap();
+        assert_eq!(Vec::from_iter(responses.iter().map(|(member, _)| member)), remaining);
+        assert!(joiner.view().contains(b.address()));
+    });
+}
+
+#[test]
+fn leadership_passes_after_the_last_handler() {
+    simulate(async |net| {
+        let (_, [a, b, _c]) = start(&net, worker).await;
+        b.election("e").while_leader(|_| pending()).unwrap();
+        sleep(secs(1)).await;
+        let began = net.elapsed();
+        let running = begin(a.call(b.address(), WORK, &3_000)).await;
+        let successor = async {
+            let _guard = a.election("e").campaign().await.unwrap();
+            net.elapsed() - began
+        };
+        let (result, closed, took) = tokio::join!(running, b.shutdown(secs(60)), successor);
+        assert_eq!((result, closed), (Ok(1), Ok(())));
+        assert!((secs(3)..secs(4)).contains(&took), "{took:?}");
     });
 }
 
@@ -153,8 +239,6 @@ fn rolling_restart_under_load_abandons_no_request() {
                 match client.call(*servers.cycle().nth(target).unwrap(), WORK, &50).await {
                     Ok(value) => results.borrow_mut().push(value),
                     Err(CallError::Rpc(RpcError::ShuttingDown(_) | RpcError::NotMember(_))) => {}
-                    // A request that arrives after the drain is not executed; see the final check.
-                    Err(CallError::Rpc(RpcError::Left(_))) => {}
                     Err(error) => panic!("{error}"),
                 }
             }

@@ -201,6 +201,7 @@ impl Cluster {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            is_refused_in_drain: false,
         };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));

@@ -23,12 +23,7 @@ fn vectors() -> Vec<(Bytes, &'static str)> {
         waits_for: vec![Uuid::new(0, 0)],
         waits_on: Some(Route::fork("s", "c")),
     };
-    let status = WaitStatus {
-        readers: vec![reader],
-        starved: vec![],
-        paused: vec![RAW.clone()],
-        is_draining: true,
-    };
+    let status = WaitStatus { readers: vec![reader], starved: vec![], paused: vec![RAW.clone()] };
     vec![
         (topic("ab"), "f5524701 00 01026162 78"),
         (call.to_bytes(), "f5524701 03 02016d 000000026868 78"),
@@ -37,7 +32,7 @@ fn vectors() -> Vec<(Bytes, &'static str)> {
         (
             RouteControl::Status(status).to_frame(),
             "f5524701 00 0400 02 01 020000 00 01 00000000000000000000000000000000 \
-             01 050301732f63 00 01 020000 01",
+             01 050301732f63 00 01 020000",
         ),
     ]
 }

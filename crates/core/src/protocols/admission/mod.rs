@@ -621,10 +621,10 @@ impl Protocol for Admission {
         if !msg.hints.contains(Hints::AWAITED) {
             self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
+        msg.hints -= Hints::AWAITED;
         if msg.hints.contains(Hints::CONTROL) {
             return Flow::Pass;
         }
-        msg.hints -= Hints::AWAITED;
         self.pass_or_queue(core::mem::take(msg), false, cx);
         Flow::Stop
     }

@@ -8,18 +8,19 @@
 //! Each request message has its own [send token](crate::SendToken), separate from the one that
 //! reports the RPC's result. The message can be withdrawn until flow control has admitted it.
 
-use super::forms::PayloadFormat;
+use super::control::Control;
+use super::forms::{PayloadFormat, Timing};
 use super::{
-    Call, CallAnswer, CallOutcome, Filter, Invocation, MAX_CALLS, MemberResponse, Status,
-    Unreachable, Wait, forms,
+    Call, CallAnswer, CallOutcome, Draining, Failure, Filter, Invocation, MAX_CALLS,
+    MemberResponse, SERVICE, Status, Unreachable, Wait, forms,
 };
 use crate::types::capabilities;
 use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use crate::{
-    Cx, Dir, FlowEvent, Message, Mutant, OpId, SendRefusal, SendToken, TimerKey, Uuid, ViewChange,
-    ViewId, Withdrawal, wire,
+    AppEvent, Cx, Dir, FlowEvent, Message, Mutant, Notice, OpId, SendRefusal, SendToken, TimerKey,
+    Uuid, ViewChange, ViewId, Withdrawal, wire,
 };
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -37,6 +38,8 @@ pub(crate) struct RpcClient {
     /// destination.
     unadmitted: SmallMap<u64, (i64, Option<Uuid>)>,
     last_key: u64,
+    /// The members that have announced their drain.
+    draining: Vec<Uuid>,
     counters: Counters,
 }
 
@@ -61,6 +64,8 @@ struct Pending {
     op: OpId,
     wait: Wait,
     filter: Option<Filter>,
+    /// Whether a draining target is resolved without its response.
+    heeds_drain: bool,
     /// The wire format of the request and its responses.
     payload_format: PayloadFormat,
     targets: Vec<Target>,
@@ -122,11 +127,26 @@ impl RpcClient {
         let target_count = targets.len();
         let wait = call.wait;
         let (filter, view) = (call.filter.clone(), cx.group().view.as_ref().map(|v| v.id));
-        let pending =
-            Pending { token, op, wait, filter, payload_format, targets, view, unadmitted: 0 };
+        // An announcement says nothing about one-way calls, which have no id.
+        let heeds_drain = call.is_refused_in_drain && wait != Wait::None;
+        let mut pending = Pending {
+            token,
+            op,
+            wait,
+            filter,
+            heeds_drain,
+            payload_format,
+            targets,
+            view,
+            unadmitted: 0,
+        };
+        for member in &self.draining {
+            pending.refuse_for_drain(*member);
+        }
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
-        let body = forms::write_request(&call.invocation, &call.headers, payload_format, timeout);
+        let timing = Timing { began: cx.now, timeout, may_end_early: wait != Wait::All };
+        let body = forms::write_request(&call.invocation, &call.headers, payload_format, timing);
         let requests = self.requests(id, &call, (payload_format, body), &open, target_count, cx);
         self.end_if_done(id, cx);
         requests
@@ -167,6 +187,9 @@ impl RpcClient {
             let excluded = Some(excluded).filter(|e| !e.is_empty());
             return [self.request(id, call, request, None, excluded, cx)].into();
         }
+        // A multicast also goes to draining targets, because it must keep its order with other multicasts.
+        let targets = self.pending.get(&id).into_iter().flat_map(|pending| &pending.targets);
+        let open: Members = targets.filter(|t| t.is_unresolved()).map(|t| t.member).collect();
         let one = |(to, body): (&Uuid, Body)| {
             self.request(id, call, wire::Message::unicast(*to, body), Some(*to), None, cx)
         };
@@ -296,6 +319,10 @@ impl RpcClient {
     pub(crate) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let merged = cx.mutant(Mutant::MergedTargetsAwaited);
         let survives = |m: Uuid| view.keeps(m) || (merged && view.contains(m));
+        if self.draining.iter().any(|member| !cx.is_member(*member)) {
+            self.draining.retain(|member| cx.is_member(*member));
+            self.report_draining(cx);
+        }
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
             // A view that was held during a state transfer may be older than the view in which the
@@ -309,6 +336,27 @@ impl RpcClient {
             }
             self.end_if_done(id, cx);
         }
+    }
+
+    /// Records that `member` executes no RPC with an id above `last_id`, and resolves those.
+    #[cold]
+    pub(super) fn on_draining(&mut self, member: Uuid, last_id: i64, cx: &mut Cx<'_>) {
+        if cx.is_member(member) && !self.draining.contains(&member) {
+            self.draining.push(member);
+            self.report_draining(cx);
+        }
+        let ids: Vec<i64> = self.pending.keys().copied().filter(|id| *id > last_id).collect();
+        for id in ids {
+            if let Some(pending) = self.pending.get_mut(&id) {
+                pending.refuse_for_drain(member);
+            }
+            self.end_if_done(id, cx);
+        }
+    }
+
+    fn report_draining(&self, cx: &mut Cx<'_>) {
+        let draining = Draining { members: self.draining.clone() };
+        cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, draining)));
     }
 
     /// Ends an RPC at its deadline. Returns whether some of its requests are still queued and must
@@ -332,9 +380,13 @@ impl RpcClient {
 
     /// Cancels an RPC. Returns whether some of its requests are still queued and must be withdrawn.
     pub(crate) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
-        let Some(pending) = self.by_op.get(&op).copied().and_then(|id| self.remove(id, cx)) else {
-            return false;
-        };
+        let Some(id) = self.by_op.get(&op).copied() else { return false };
+        let Some(pending) = self.remove(id, cx) else { return false };
+        if pending.payload_format == PayloadFormat::Rgroups && pending.wait != Wait::None {
+            for target in pending.targets.iter().filter(|t| matches!(t.state, State::Sent)) {
+                Control::Cancel { id }.send(target.member, cx);
+            }
+        }
         self.counters.withdrawn += 1;
         cx.resolve(pending.token, Err(SendRefusal::Withdrawn));
         pending.unadmitted > 0
@@ -413,6 +465,15 @@ impl RpcClient {
 }
 
 impl Pending {
+    fn refuse_for_drain(&mut self, member: Uuid) {
+        if !self.heeds_drain {
+            return;
+        }
+        for target in self.targets.iter_mut().filter(|t| t.member == member && t.is_unresolved()) {
+            target.state = State::Resolved(Status::Failed(Failure::ShuttingDown));
+        }
+    }
+
     /// Returns whether the wait mode is satisfied or all targets are resolved.
     fn is_done(&self) -> bool {
         let open = self.targets.iter().any(Target::is_unresolved);

@@ -4,9 +4,11 @@
 //! their order with them.
 
 use super::client::RpcClient;
+use super::control::Control;
 use super::server::RpcServer;
-use super::{Call, MAX_CALLS, Respond, SERVICE};
+use super::{Call, MAX_CALLS, Respond, SERVICE, Serve};
 use crate::stack::size::too_large;
+use crate::types::capabilities::is_rgroups;
 use crate::types::route::route_kind;
 use crate::wire::header::CorrelatorKind;
 use crate::wire::route::RouteKind;
@@ -14,7 +16,7 @@ use crate::wire::{Header, ProtId};
 use crate::{
     AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests,
     MembershipEvent, MessageBatch, MessageList, OpId, Operation, Protocol, Query, SendRefusal,
-    Spec, TimerKey, Withdrawal,
+    Spec, TimerKey, Uuid, Withdrawal,
 };
 use core::time::Duration;
 
@@ -63,6 +65,31 @@ impl Correlator {
         Some(SendRefusal::TooManyCalls { limit })
     }
 
+    fn serve(&mut self, command: Serve, cx: &mut Cx<'_>) {
+        match command {
+            Serve::Start => self.server.start(cx),
+            Serve::ReturnCredit(request) => self.server.return_credit(request, cx),
+            Serve::Drain => {
+                self.server.drain(cx);
+                self.client.on_draining(cx.local(), self.server.last_id(cx.local()), cx);
+            }
+        }
+    }
+
+    #[cold]
+    fn on_control(&mut self, from: Uuid, control: Control, cx: &mut Cx<'_>) {
+        match control {
+            Control::Cancel { id } => self.server.cancel(from, id, cx),
+            Control::Draining { last_id } => self.client.on_draining(from, last_id, cx),
+            Control::ClockProbe { asked } => {
+                Control::ClockReply { asked, replied: cx.now }.send(from, cx);
+            }
+            Control::ClockReply { asked, replied } => {
+                self.server.on_clock_reply(from, asked, replied, cx.now);
+            }
+        }
+    }
+
     /// Ends an RPC early, and withdraws those of its requests that are still queued.
     #[cold]
     fn end(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
@@ -98,6 +125,8 @@ impl Protocol for Correlator {
                 Some(call) => self.call(op, timeout.unwrap_or(UNLIMITED), call, cx),
                 None => cx.reject(Some(op), SERVICE),
             }
+        } else if let Some(command) = body.get() {
+            self.serve(*command, cx);
         } else if let Some(Respond { request, answer }) = body.take()
             && let Some(local_response) = self.server.answer(request, answer, cx)
         {
@@ -125,14 +154,17 @@ impl Protocol for Correlator {
                 }
                 _ => return true,
             };
-            match header.kind {
-                CorrelatorKind::Request => {
+            let may_be_control = header.request == 0 && is_rgroups(from);
+            let control = if may_be_control { Control::read(&m.body) } else { None };
+            match (header.kind, control) {
+                (CorrelatorKind::Request, Some(control)) => self.on_control(from, control, cx),
+                (CorrelatorKind::Request, None) => {
                     if let Some(local_response) = self.server.request(from, header, m, cx) {
                         self.client.answered(from, local_response.id, local_response.answer, cx);
                     }
                     return false;
                 }
-                CorrelatorKind::Response | CorrelatorKind::Failure => {
+                (CorrelatorKind::Response | CorrelatorKind::Failure, _) => {
                     self.client.on_response_message(from, header, &m.body, cx);
                 }
             }
@@ -150,7 +182,7 @@ impl Protocol for Correlator {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.client.install(view, cx);
-                self.server.install(view);
+                self.server.install(view, cx);
             }
             (_, Event::Membership(MembershipEvent::Disconnect | MembershipEvent::Closing)) => {
                 self.client.close(cx);

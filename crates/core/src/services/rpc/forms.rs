@@ -7,8 +7,9 @@
 //!
 //! | bytes | request in the rgroups format |
 //! |-------|-------|
-//! | 1 | 1 byte arguments, 2 value arguments; plus 128 with headers |
-//! | clong | the caller's remaining timeout, in milliseconds |
+//! | 1 | 1 byte arguments, 2 value arguments; plus 128 with headers, and 64 if the RPC may end before this target responds |
+//! | clong | the caller's timeout, in milliseconds |
+//! | clong | the start of the RPC on the caller's monotonic clock, in microseconds |
 //! | 4 + n | with headers: their length and their encoding |
 //! | … | 1: str method, then the argument bytes; 2: a MethodCall |
 //!
@@ -21,6 +22,7 @@
 //! state transfer marked with `Hints::IN_STATE` and `Hints::MISSING_FROM_STATE`.
 
 use super::{CallAnswer, Failure, Invocation, Reply};
+use crate::Time;
 use crate::wire::foreign::Decoders;
 use crate::wire::header::CorrelatorKind;
 use crate::wire::throwable::JavaException;
@@ -45,6 +47,7 @@ pub(crate) enum PayloadFormat {
 
 const BYTES: u8 = 1;
 const VALUES: u8 = 2;
+const MAY_END_EARLY: u8 = 64;
 const HAS_HEADERS: u8 = 128;
 const ERROR: u8 = 0;
 const NO_SUCH_METHOD: u8 = 1;
@@ -59,17 +62,43 @@ const TYPED_ERROR: u8 = 7;
 const IN_STATE_TEXT: &str =
     "not executed: the state that this member fetched already contains the effect";
 
+/// How long a caller waits for a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Timing {
+    /// The start of the RPC, on the caller's clock.
+    pub(crate) began: Time,
+    pub(crate) timeout: Duration,
+    /// Whether the responses of other targets can end the RPC.
+    pub(crate) may_end_early: bool,
+}
+
+pub(super) fn write_time(time: Time, out: &mut Vec<u8>) {
+    out.clong((time.0 / 1_000) as i64);
+}
+
+pub(super) fn read_time(r: &mut Reader) -> Option<Time> {
+    let micros = u64::try_from(r.clong("time").ok()?).ok()?;
+    Some(Time(micros.checked_mul(1_000)?))
+}
+
 /// Encodes the payload of a request. The caller must have checked that `payload_format` can express `invocation`.
 pub(crate) fn write_request(
     invocation: &Invocation,
     headers: &[u8],
     payload_format: PayloadFormat,
-    remaining: Duration,
+    timing: Timing,
 ) -> Body {
-    let head = |kind: u8, capacity: usize| {
-        let mut out = Vec::with_capacity(16 + headers.len() + capacity);
-        out.u8(if headers.is_empty() { kind } else { kind | HAS_HEADERS });
-        out.clong(i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX));
+    let head = |mut kind: u8, capacity: usize| {
+        let mut out = Vec::with_capacity(26 + headers.len() + capacity);
+        if !headers.is_empty() {
+            kind |= HAS_HEADERS;
+        }
+        if timing.may_end_early {
+            kind |= MAY_END_EARLY;
+        }
+        out.u8(kind);
+        out.clong(i64::try_from(timing.timeout.as_millis()).unwrap_or(i64::MAX));
+        write_time(timing.began, &mut out);
         if !headers.is_empty() {
             out.u32(headers.len() as u32);
             out.put(headers);
@@ -96,14 +125,14 @@ pub(crate) fn write_request(
 /// A decoded request.
 pub(crate) struct Request {
     pub(crate) invocation: Invocation,
-    /// The caller's remaining timeout.
-    pub(crate) remaining: Option<Duration>,
+    /// `None` in the JGroups formats.
+    pub(crate) timing: Option<Timing>,
     pub(crate) headers: Bytes,
 }
 
 impl From<Invocation> for Request {
     fn from(invocation: Invocation) -> Self {
-        Self { invocation, remaining: None, headers: Bytes::new() }
+        Self { invocation, timing: None, headers: Bytes::new() }
     }
 }
 
@@ -151,13 +180,15 @@ fn unnamed_call(body: &Body) -> Option<MethodCall> {
 fn read_rgroups_request(bytes: &Bytes, decoders: Decoders) -> Option<Request> {
     let mut r = Reader::new(bytes.clone());
     let kind = r.u8("request").ok()?;
-    let remaining = u64::try_from(r.clong("deadline").ok()?).ok()?;
+    let timeout = Duration::from_millis(u64::try_from(r.clong("timeout").ok()?).ok()?);
+    let began = read_time(&mut r)?;
+    let timing = Timing { began, timeout, may_end_early: kind & MAY_END_EARLY != 0 };
     let mut headers = Bytes::new();
     if kind & HAS_HEADERS != 0 {
         let length = r.u32("headers").ok()? as usize;
         headers = Bytes::copy_from_slice(r.take(length, "headers").ok()?);
     }
-    let invocation = match kind & !HAS_HEADERS {
+    let invocation = match kind & !(HAS_HEADERS | MAY_END_EARLY) {
         BYTES => {
             let method = r.str("method").ok()??;
             Invocation::Bytes { method, args: r.rest() }
@@ -170,7 +201,7 @@ fn read_rgroups_request(bytes: &Bytes, decoders: Decoders) -> Option<Request> {
         }
         _ => return None,
     };
-    Some(Request { invocation, remaining: Some(Duration::from_millis(remaining)), headers })
+    Some(Request { invocation, timing: Some(timing), headers })
 }
 
 /// Encodes a response into its header kind and payload.
@@ -394,16 +425,17 @@ mod tests {
     #[test]
     fn requests_match_their_vectors() {
         let invocation = Invocation::Bytes { method: "m".into(), args: "a".into() };
-        let remaining = Duration::from_millis(5);
-        for (headers, vector) in [
-            (&b""[..], &b"\x01\x01\x05\x01\x00\x01ma"[..]),
-            (b"h", b"\x81\x01\x05\x00\x00\x00\x01h\x01\x00\x01ma"),
+        let timeout = Duration::from_millis(5);
+        for (headers, may_end_early, vector) in [
+            (&b""[..], false, &b"\x01\x01\x05\x01\x07\x01\x00\x01ma"[..]),
+            (b"h", true, b"\xc1\x01\x05\x01\x07\x00\x00\x00\x01h\x01\x00\x01ma"),
         ] {
-            let body = write_request(&invocation, headers, PayloadFormat::Rgroups, remaining);
+            let timing = Timing { began: Time(7_000), timeout, may_end_early };
+            let body = write_request(&invocation, headers, PayloadFormat::Rgroups, timing);
             assert_eq!(body, Body::bytes(vector));
             let request = read_rgroups_request(&vector.into(), Decoders::default()).unwrap();
             assert_eq!(request.invocation, invocation);
-            assert_eq!((request.remaining, &request.headers[..]), (Some(remaining), headers));
+            assert_eq!((request.timing, &request.headers[..]), (Some(timing), headers));
         }
     }
 

@@ -6,12 +6,15 @@
 //!
 //! This module never runs a handler or waits for one. It emits each request as a [`Requested`]
 //! notice, and the application submits a [`Respond`] when it is ready, in any order. A handler
-//! therefore never blocks incoming messages, although its request holds credit until the response.
+//! therefore never blocks incoming messages, although its request holds credit until the response,
+//! or until [`Serve::ReturnCredit`].
 //!
 //! The [`Correlator`] layer owns both sides. It sits above admission, so requests share the
 //! admission queues with all other messages.
 
 pub(crate) mod client;
+mod clock;
+mod control;
 mod correlator;
 pub(crate) mod forms;
 pub(crate) mod seen;
@@ -25,6 +28,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::time::Duration;
 
 pub use correlator::Correlator;
 
@@ -58,6 +62,9 @@ pub struct Call {
     pub flags: Flags,
     /// Selects the acceptable replies. `None` accepts all.
     pub filter: Option<Filter>,
+    /// Whether a target that has announced its [drain](Serve::Drain) certainly refuses the request. The
+    /// RPC then does not wait for it.
+    pub is_refused_in_drain: bool,
 }
 
 impl ServiceRequest for Call {
@@ -78,6 +85,42 @@ pub struct Respond {
 impl ServiceRequest for Respond {
     const SERVICE: ServiceId = SERVICE;
     type Output = ();
+}
+
+/// A command of an application that has handlers. It has no result, so submit it with
+/// `ServiceRequest::detached`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Serve {
+    /// Measures the clock of each member when it first shares a view with this one, so that even its
+    /// first request expires on time.
+    Start,
+    /// Returns the credit of the request with this id before its response. The application must
+    /// bound the memory of such requests.
+    ReturnCredit(u64),
+    /// Tells all rgroups members that this one is shutting down. The application must refuse every
+    /// later request with [`Failure::ShuttingDown`], unless the caller has not set
+    /// [`Call::is_refused_in_drain`].
+    Drain,
+}
+
+impl ServiceRequest for Serve {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = ();
+}
+
+/// The notice that the caller of a request has cancelled it, or has left while it waited for the
+/// response. The application need not execute the request, but must still respond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Abandoned {
+    /// The [id](Requested::request) of the request.
+    pub request: u64,
+}
+
+/// The notice of a change of the members that are [draining](Serve::Drain).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Draining {
+    /// All such members of the view, which can include this one.
+    pub members: Vec<Uuid>,
 }
 
 /// Decides whether a member's reply is acceptable (JGroups `RspFilter.isAcceptable`). A filter is
@@ -257,8 +300,11 @@ pub struct Requested {
     pub from: Uuid,
     /// The method and its arguments.
     pub invocation: Invocation,
-    /// The caller's deadline, if the request carries one.
+    /// The caller's deadline on this member's clock, if the request carries one. For a totally ordered
+    /// request, the timeout counts from its arrival.
     pub until: Option<Time>,
+    /// The timeout of the whole RPC, if the request carries one.
+    pub timeout: Option<Duration>,
     /// Whether the caller waits for the response.
     pub awaited: bool,
     /// Whether the request arrived out of band, and so is unordered relative to the caller's other
@@ -266,6 +312,8 @@ pub struct Requested {
     pub oob: bool,
     /// Whether the request is a multicast.
     pub multicast: bool,
+    /// Whether the request is totally ordered. It is then never [`Abandoned`].
+    pub is_ordered: bool,
     /// The size of the request, in bytes.
     pub length: usize,
     /// The application's encoded headers.

@@ -35,6 +35,10 @@ struct SeenIds {
 }
 
 impl SeenIds {
+    fn highest(&self) -> i64 {
+        self.above.back().copied().unwrap_or(0).max(self.seen_up_to)
+    }
+
     fn insert_if_new(&mut self, request_id: i64) -> bool {
         let index = match self.above.back() {
             Some(last) if *last >= request_id => self.above.binary_search(&request_id).err(),
@@ -65,14 +69,21 @@ impl RequestDeduplicator {
         ids.insert_if_new(request_id)
     }
 
+    /// Returns the highest request id of `caller`, or 0 if it has made no request.
+    pub(crate) fn highest(&self, caller: Uuid) -> i64 {
+        match self.callers.get(&caller) {
+            Some(ids) => ids.highest(),
+            None => self.former.get(&caller).copied().unwrap_or(0),
+        }
+    }
+
     /// Installs a view. Retains only the highest id of each caller that has left.
     pub(crate) fn install(&mut self, view: &View) {
         let left = |m: &&Uuid| !view.contains(**m);
         let left: Vec<Uuid> = self.callers.keys().filter(left).copied().collect();
         for caller in left {
             let Some(ids) = self.callers.remove(&caller) else { continue };
-            let highest = ids.above.back().copied().unwrap_or(0).max(ids.seen_up_to);
-            self.former.insert(caller, highest);
+            self.former.insert(caller, ids.highest());
             self.left.push_back(caller);
         }
         while self.left.len() > MAX_FORMER {

@@ -9,11 +9,13 @@
 //! requests of services built on RPC are exempt, because no state contains them.
 
 use super::client::correlator;
-use super::forms::PayloadFormat;
+use super::clock::PeerClock;
+use super::control::Control;
+use super::forms::{PayloadFormat, Timing};
 use super::seen::RequestDeduplicator;
 use super::{
-    CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, NotExecuted, Reply, Requested, Respond,
-    SERVICE, forms,
+    Abandoned, CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, NotExecuted, Reply, Requested,
+    Respond, SERVICE, forms,
 };
 use crate::stack::size;
 use crate::types::capabilities;
@@ -23,10 +25,12 @@ use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
     AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, MessageBatch, MessageList,
-    Notice, Pool, Receipt, ServiceRequest, Time, Uuid, View, wire,
+    Notice, PeerChange, Pool, Receipt, ServiceRequest, Time, Uuid, VecMap, ViewChange, ViewId,
+    wire,
 };
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 /// The least that a request counts towards the advanced credit, which limits their number too.
 const MIN_ADVANCE: u64 = MAX_RUNNING_BYTES / MAX_RUNNING as u64;
@@ -37,6 +41,10 @@ pub(crate) struct RpcServer {
     /// The last local id assigned to a request.
     last: u64,
     running: SmallMap<u64, Running>,
+    /// The keys of the requests in `running` that can be cancelled, by their caller and its id of the RPC.
+    cancellable: SmallMap<(Uuid, i64), u64>,
+    clocks: VecMap<Uuid, PeerClock>,
+    phase: Phase,
     /// The number and the size of the requests in `running` that hold no credit.
     exempt: usize,
     exempt_bytes: u64,
@@ -47,6 +55,15 @@ pub(crate) struct RpcServer {
     counters: Counters,
 }
 
+/// What the application has declared with [`Serve`](super::Serve).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Undeclared,
+    Serving,
+    Draining,
+}
+
 /// Statistics of received requests.
 #[derive(Debug, Default)]
 struct Counters {
@@ -55,18 +72,45 @@ struct Counters {
     unreadable: u64,
     overloaded: u64,
     answered_late: u64,
+    abandoned: u64,
 }
 
 /// A request to which the application has not responded yet.
 #[derive(Debug)]
 struct Running {
     to: Caller,
-    /// The caller's deadline, if the request carries one.
-    until: Option<Time>,
+    /// The time from which the caller certainly waits no longer: its timeout after the arrival. This
+    /// needs no estimate of its clock.
+    respond_by: Option<Time>,
     bytes: u64,
     receipt: Receipt,
-    /// Whether its credit was returned ahead of the response.
-    is_advanced: bool,
+    credit: Credit,
+    /// The view at the request's arrival, if the caller's departure from a later one abandons it.
+    abandoned_after: Option<ViewId>,
+    is_cancelled: bool,
+}
+
+/// The state of a request's credit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Credit {
+    /// The request was sent without flow control.
+    Exempt,
+    /// The response returns it.
+    Held,
+    /// [`RpcServer::advance_credit`] has returned it.
+    Advanced,
+    /// The application has returned it.
+    Returned,
+}
+
+impl Running {
+    /// Returns the credit. The acknowledgement of the request still waits for the response.
+    fn release_credit(&mut self, cx: &mut Cx<'_>) {
+        let receipt @ Receipt { rsvp, segment_id, .. } = self.receipt;
+        self.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
+        let credit = Receipt { rsvp: false, segment_id: 0, ..receipt };
+        cx.mark_consumed(Consumed::one(self.to.member, credit));
+    }
 }
 
 /// The destination and format of a response.
@@ -120,7 +164,7 @@ impl RpcServer {
         if m.hints.contains(Hints::IN_STATE) {
             return caller.finish(m.receipt, CallAnswer::Failed(Failure::CoveredByState), cx);
         }
-        let Some(forms::Request { invocation, remaining, headers }) = read else {
+        let Some(forms::Request { invocation, timing, headers }) = read else {
             self.counters.unreadable += 1;
             return caller.refuse_unreadable(m, cx);
         };
@@ -128,7 +172,8 @@ impl RpcServer {
             return caller.refuse(m.receipt, invocation.number(), Failure::MissingFromState, cx);
         }
         let bytes = m.length() as u64;
-        if m.receipt.pool == Pool::Exempt {
+        let credit = if m.receipt.pool == Pool::Exempt { Credit::Exempt } else { Credit::Held };
+        if credit == Credit::Exempt {
             let fits = self.exempt == 0 || self.exempt_bytes + bytes <= MAX_RUNNING_BYTES;
             if self.exempt >= MAX_RUNNING || !fits {
                 self.counters.overloaded += 1;
@@ -140,20 +185,42 @@ impl RpcServer {
         self.counters.requests += 1;
         self.last += 1;
         let awaited = caller.id != 0;
+        let is_ordered = m.ordered.is_some();
+        let mut running = Running {
+            to: caller,
+            respond_by: None,
+            bytes,
+            receipt: m.receipt,
+            credit,
+            abandoned_after: None,
+            is_cancelled: false,
+        };
+        let mut until = None;
         // A one-way call has no deadline once it is sent.
-        let until = if awaited { remaining.map(|remaining| cx.now + remaining) } else { None };
-        self.running.insert(
-            self.last,
-            Running { to: caller, until, bytes, receipt: m.receipt, is_advanced: false },
-        );
+        if let (Some(timing), true) = (timing, awaited) {
+            running.respond_by = Some(cx.now + timing.timeout);
+            // Replicas would diverge if only some of them executed an ordered request.
+            if is_ordered {
+                until = running.respond_by;
+            } else {
+                until = Some(self.deadline(from, timing, cx));
+                self.cancellable.insert((from, caller.id), self.last);
+                if !timing.may_end_early {
+                    running.abandoned_after = cx.group().view.as_ref().map(|view| view.id);
+                }
+            }
+        }
+        self.running.insert(self.last, running);
         let requested = Requested {
             request: self.last,
             from,
             invocation,
             until,
+            timeout: timing.map(|timing| timing.timeout),
             awaited,
             oob: m.has(Flags::OOB),
             multicast: m.is_multicast(),
+            is_ordered,
             length: bytes as usize,
             headers,
         };
@@ -162,7 +229,85 @@ impl RpcServer {
         None
     }
 
-    /// Handles the application's response. It is discarded if the caller's deadline has passed.
+    /// Returns the deadline of a request that has just arrived, on this member's clock.
+    fn deadline(&mut self, from: Uuid, timing: Timing, cx: &mut Cx<'_>) -> Time {
+        if from == cx.local() {
+            return timing.began + timing.timeout;
+        }
+        let clock = self.clocks.entry(from).or_default();
+        let transit = clock.observe(cx.now, timing.began);
+        if clock.should_probe(cx.now, transit) {
+            Control::ClockProbe { asked: cx.now }.send(from, cx);
+        }
+        cx.now + timing.timeout.saturating_sub(transit)
+    }
+
+    pub(super) fn on_clock_reply(&mut self, from: Uuid, asked: Time, replied: Time, now: Time) {
+        self.clocks.entry(from).or_default().on_reply(now, asked, replied);
+    }
+
+    /// Handles the cancellation of the RPC `id` by its caller.
+    #[cold]
+    pub(super) fn cancel(&mut self, from: Uuid, id: i64, cx: &mut Cx<'_>) {
+        let Some(request) = self.cancellable.remove(&(from, id)) else { return };
+        let Some(running) = self.running.get_mut(&request) else { return };
+        running.is_cancelled = true;
+        running.abandoned_after = None;
+        self.counters.abandoned += 1;
+        cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, Abandoned { request })));
+    }
+
+    /// Handles [`Serve::ReturnCredit`](super::Serve::ReturnCredit).
+    pub(super) fn return_credit(&mut self, request: u64, cx: &mut Cx<'_>) {
+        let Some(running) = self.running.get_mut(&request) else { return };
+        match running.credit {
+            Credit::Held => running.release_credit(cx),
+            Credit::Advanced => self.advanced_bytes -= running.bytes.max(MIN_ADVANCE),
+            Credit::Exempt | Credit::Returned => return,
+        }
+        running.credit = Credit::Returned;
+    }
+
+    /// Handles [`Serve::Start`](super::Serve::Start).
+    #[cold]
+    pub(super) fn start(&mut self, cx: &mut Cx<'_>) {
+        self.enter(Phase::Serving, cx);
+    }
+
+    /// Handles [`Serve::Drain`](super::Serve::Drain).
+    #[cold]
+    pub(super) fn drain(&mut self, cx: &mut Cx<'_>) {
+        self.enter(Phase::Draining, cx);
+    }
+
+    fn enter(&mut self, phase: Phase, cx: &mut Cx<'_>) {
+        if self.phase == phase || self.phase == Phase::Draining {
+            return;
+        }
+        self.phase = phase;
+        for member in cx.group().members().to_vec() {
+            self.greet(member, cx);
+        }
+    }
+
+    /// Sends `member` the control message with which this member's phase begins.
+    fn greet(&self, member: Uuid, cx: &mut Cx<'_>) {
+        if member == cx.local() || !capabilities::is_rgroups(member) {
+            return;
+        }
+        match self.phase {
+            Phase::Undeclared => {}
+            Phase::Serving => Control::ClockProbe { asked: cx.now }.send(member, cx),
+            Phase::Draining => Control::Draining { last_id: self.last_id(member) }.send(member, cx),
+        }
+    }
+
+    /// Returns the highest id of the requests that have arrived from `caller`.
+    pub(super) fn last_id(&self, caller: Uuid) -> i64 {
+        self.seen.iter().map(|seen| seen.highest(caller)).max().unwrap_or(0)
+    }
+
+    /// Handles the application's response. It is discarded if the caller waits no longer.
     pub(crate) fn answer(
         &mut self,
         request: u64,
@@ -170,13 +315,19 @@ impl RpcServer {
         cx: &mut Cx<'_>,
     ) -> Option<LocalResponse> {
         let running = self.running.remove(&request)?;
-        if running.is_advanced {
-            self.advanced_bytes -= running.bytes.max(MIN_ADVANCE);
-        } else if running.receipt.pool == Pool::Exempt {
-            self.exempt -= 1;
-            self.exempt_bytes -= running.bytes;
+        self.cancellable.remove(&(running.to.member, running.to.id));
+        match running.credit {
+            Credit::Exempt => {
+                self.exempt -= 1;
+                self.exempt_bytes -= running.bytes;
+            }
+            Credit::Advanced => self.advanced_bytes -= running.bytes.max(MIN_ADVANCE),
+            Credit::Held | Credit::Returned => {}
         }
-        if running.until.is_some_and(|at| at <= cx.now) {
+        if answer == CallAnswer::Failed(Failure::Overloaded) {
+            self.counters.overloaded += 1;
+        }
+        if running.is_cancelled || running.respond_by.is_some_and(|at| at <= cx.now) {
             consume(running.to.member, running.receipt, disposition_of(&answer), cx);
             self.counters.answered_late += 1;
             return None;
@@ -196,21 +347,37 @@ impl RpcServer {
             if self.advanced_bytes >= MAX_RUNNING_BYTES {
                 return;
             }
-            let receipt @ Receipt { pool, rsvp, segment_id, .. } = running.receipt;
-            if pool == Pool::Exempt || running.to.id == 0 {
+            if running.credit != Credit::Held || running.to.id == 0 {
                 continue;
             }
             self.advanced_bytes += running.bytes.max(MIN_ADVANCE);
-            running.is_advanced = true;
-            running.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
-            let credit = Receipt { rsvp: false, segment_id: 0, ..receipt };
-            cx.mark_consumed(Consumed::one(running.to.member, credit));
+            running.credit = Credit::Advanced;
+            running.release_credit(cx);
         }
     }
 
     #[cold]
-    pub(crate) fn install(&mut self, view: &View) {
+    pub(crate) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.seen.iter_mut().for_each(|seen| seen.install(view));
+        self.clocks.retain(|member, _| cx.is_member(*member));
+        let mut abandoned = Vec::new();
+        for running in self.running.values() {
+            // A view that was held during a state transfer may be older than the request.
+            let is_newer = running.abandoned_after.is_some_and(|arrival| arrival.id < view.id.id);
+            if is_newer && !view.contains(running.to.member) {
+                abandoned.push((running.to.member, running.to.id));
+            }
+        }
+        for (caller, id) in abandoned {
+            self.cancel(caller, id, cx);
+        }
+        if self.phase != Phase::Undeclared {
+            for member in view.members.iter() {
+                if view.peer(*member) != PeerChange::Continuing {
+                    self.greet(*member, cx);
+                }
+            }
+        }
     }
 
     pub(crate) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
@@ -221,6 +388,7 @@ impl RpcServer {
         out("requests_unreadable", c.unreadable);
         out("requests_overloaded", c.overloaded);
         out("requests_answered_late", c.answered_late);
+        out("requests_abandoned", c.abandoned);
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
@@ -228,12 +396,19 @@ impl RpcServer {
         let mut exempt_bytes = 0;
         let mut advanced_bytes = 0;
         for running in self.running.values() {
-            if running.is_advanced {
-                advanced_bytes += running.bytes.max(MIN_ADVANCE);
-            } else if running.receipt.pool == Pool::Exempt {
-                exempt += 1;
-                exempt_bytes += running.bytes;
+            match running.credit {
+                Credit::Exempt => {
+                    exempt += 1;
+                    exempt_bytes += running.bytes;
+                }
+                Credit::Advanced => advanced_bytes += running.bytes.max(MIN_ADVANCE),
+                Credit::Held | Credit::Returned => {}
             }
+        }
+        for (key, request) in self.cancellable.iter() {
+            let caller =
+                self.running.get(request).map(|running| (running.to.member, running.to.id));
+            check.require(caller == Some(*key), "a cancellable request is running");
         }
         check.total(self.exempt, exempt, "requests without credit");
         check.total(self.exempt_bytes, exempt_bytes, "bytes without credit");

@@ -69,6 +69,7 @@ fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
         filter: None,
         headers: Default::default(),
         only_unicasts: false,
+        is_refused_in_drain: true,
     };
     c.command(i, call.command(op, Some(timeout)));
     c.step();
@@ -348,7 +349,7 @@ fn duplicate_rpc_request_is_executed_once() {
     let from = c.id(0);
     for _ in 0..3 {
         let header = correlator(CorrelatorKind::Request, 5, None);
-        arrive(&mut c, from, 1, header, Body::bytes(&b"\x01\x00\x01\x00\x01mx"[..]));
+        arrive(&mut c, from, 1, header, Body::bytes(&b"\x01\x00\x00\x01\x00\x01mx"[..]));
     }
     assert_eq!(c.requested[1].len(), 1);
     assert_eq!(c.gauge(1, "RPC", "requests_duplicate"), 2);
@@ -371,7 +372,7 @@ fn excluded_member_ignores_the_request() {
     let mut c = cluster(2);
     let from = c.id(0);
     let header = correlator(CorrelatorKind::Request, 5, Some(vec![c.id(1).into()]));
-    arrive(&mut c, from, 1, header, Body::bytes(&b"\x01\x00\x01\x00\x01mx"[..]));
+    arrive(&mut c, from, 1, header, Body::bytes(&b"\x01\x00\x00\x01\x00\x01mx"[..]));
     assert!(c.requested[1].is_empty());
 }
 
@@ -499,6 +500,7 @@ fn native_request_is_not_multicast_in_a_mixed_view() {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            is_refused_in_drain: true,
         };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
@@ -528,6 +530,7 @@ fn only_rpc_to_all_or_all_others_is_multicast() {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            is_refused_in_drain: true,
         };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();

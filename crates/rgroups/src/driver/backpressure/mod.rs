@@ -167,11 +167,7 @@ impl Backpressure {
     fn graph_changed(&mut self, now: Time) {
         self.last_change = now;
         let paused = self.graph.paused();
-        let draining = self.graph.0.iter().filter(|(_, status)| status.is_draining);
-        self.shared.commands.with_gate(|gate| {
-            gate.paused = paused;
-            gate.draining = draining.map(|(member, _)| *member).collect();
-        });
+        self.shared.commands.with_gate(|gate| gate.paused = paused);
     }
 
     fn send(&mut self, now: Time, node: &mut Node, to: Uuid, control: RouteControl) {
@@ -220,13 +216,6 @@ impl Backpressure {
         self.graph_changed(now);
     }
 
-    /// Asks all members to send no further one-way calls.
-    #[cold]
-    pub(super) fn announce_drain(&mut self, now: Time, node: &mut Node) {
-        let status = self.graph.0.get(&self.shared.local.0).cloned().unwrap_or_default();
-        self.announce(now, node, &WaitStatus { is_draining: true, ..status });
-    }
-
     /// Repeats this member's status, which a view change may have kept from a member.
     #[cold]
     pub(super) fn repeat_status(&mut self, now: Time, node: &mut Node) {
@@ -268,7 +257,6 @@ impl Backpressure {
         let LocalWaits { mut status, readers } = LocalWaits::new(node, &inboxes, &waits);
         let previous = self.graph.0.remove(&shared.local.0).unwrap_or_default();
         status.paused.clone_from(&previous.paused);
-        status.is_draining = previous.is_draining;
         self.graph.set(shared.local.0, status.clone());
         self.allow_overdraft(now, node, &inboxes, &waits, &readers);
         let queued = node.stack().ask(|reply| Query::AcceptedBytes(reply)).unwrap_or(0);

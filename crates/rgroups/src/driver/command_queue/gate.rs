@@ -101,8 +101,6 @@ pub(crate) struct Gate {
     /// The non-empty queues of waiting operations.
     pub(crate) parked: BTreeMap<(Route, Dest), BTreeMap<OpId, Parked>>,
     pub(crate) reserve: Reserve,
-    /// The members that are shutting down.
-    pub(crate) draining: Vec<Uuid>,
 }
 
 impl Gate {

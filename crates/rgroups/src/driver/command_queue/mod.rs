@@ -360,11 +360,6 @@ impl CommandQueue {
         self.notify(state, caller);
     }
 
-    /// Returns the members that have announced that they are shutting down.
-    pub(crate) fn draining_members(&self) -> Vec<Uuid> {
-        self.lock().gate.draining.clone()
-    }
-
     pub(crate) fn has_parked(&self) -> bool {
         self.has_parked.load(Ordering::Relaxed)
     }

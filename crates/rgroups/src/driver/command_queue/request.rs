@@ -65,8 +65,6 @@ pub(crate) enum Request {
     },
     /// An operation has started or stopped waiting at the gate.
     GateChanged,
-    /// Tells the other members that this one is shutting down.
-    AnnounceDrain,
     /// Sends the probe of a route window.
     Probe(Dest, RouteOffset),
     /// Reports messages that the application has consumed.

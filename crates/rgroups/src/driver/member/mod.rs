@@ -37,6 +37,7 @@ use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
 use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
+use rgroups_core::services::rpc::Draining;
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
 use rgroups_core::wire::route::Route;
@@ -493,7 +494,6 @@ impl Member {
                 }
                 command
             }
-            Request::AnnounceDrain => return self.backpressure.announce_drain(now, &mut self.node),
             Request::GateChanged => return self.backpressure.note_change(now),
             Request::Probe(dest, probe) => {
                 self.note_routes(now);
@@ -583,6 +583,8 @@ impl Member {
         };
         if let Some(departing) = notice.body.get() {
             self.departing(now, departing);
+        } else if let Some(Draining { members }) = notice.body.get() {
+            self.shared.view.modify(|state| state.draining.clone_from(members));
         } else if let Some(suspicion) = notice.body.get() {
             self.reporter.record_evidence(now, suspicion);
         } else if let Some(request) = notice.body.get() {

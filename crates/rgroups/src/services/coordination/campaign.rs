@@ -76,8 +76,7 @@ impl Campaign {
         let tasks = lock.channel.shared().tasks.clone();
         tasks.spawn(Box::pin(async move {
             let resigned = ends.0.wait_for(|state| (state.phase != Phase::Running).then_some(()));
-            let cancelled = first(lock.channel.shared().work.draining(), resigned);
-            first(cancelled, run(&lock, job, &ends.0)).await;
+            first(resigned, run(&lock, job, &ends.0)).await;
         }));
         Self(state)
     }
@@ -111,7 +110,16 @@ impl Campaign {
     }
 }
 
-/// Campaigns until the job returns or the lock cannot be requested.
+/// Returns the output of `future`, or `None` if `cancelled` completes first.
+async fn unless<F: Future>(cancelled: impl Future<Output = ()>, future: F) -> Option<F::Output> {
+    let cancelled = async {
+        cancelled.await;
+        None
+    };
+    first(cancelled, async { Some(future.await) }).await
+}
+
+/// Campaigns until the job returns, the lock cannot be requested, or the member shuts down.
 async fn run<F: Future<Output = ()>>(
     lock: &Lock,
     mut job: impl FnMut(u64) -> F,
@@ -120,18 +128,22 @@ async fn run<F: Future<Output = ()>>(
     let shared = lock.channel.shared();
     let mut backoff = MIN_BACKOFF;
     loop {
-        let guard = match lock.lock().await {
-            Ok(guard) => guard,
-            Err(error) if *error.kind() == CoordinationErrorKind::Closed => return,
-            Err(error) => return log!(warn, shared; "{error}"),
+        let guard = match unless(shared.work.draining(), lock.lock()).await {
+            Some(Ok(guard)) => guard,
+            None => return,
+            Some(Err(error)) if *error.kind() == CoordinationErrorKind::Closed => return,
+            Some(Err(error)) => return log!(warn, shared; "{error}"),
         };
         let running = shared.work.begin();
         let term = guard.token();
         let began = shared.clock.now();
         log!(info, shared; "acquired {lock} in term {term}");
-        let result = contain_async(async { guard.while_held(job(term)).await }).await;
+        let leading = contain_async(async { guard.while_held(job(term)).await });
+        // Handlers may act as the leader, so a successor must wait for them.
+        let result = unless(shared.work.requests_drained(), leading).await;
         drop(guard);
         drop(running);
+        let Some(result) = result else { return };
         if shared.clock.now().since(began) >= MAX_BACKOFF {
             backoff = MIN_BACKOFF;
         }
@@ -143,7 +155,11 @@ async fn run<F: Future<Output = ()>>(
                 log!(warn, shared, code = "RG0916";
                     "released {lock}: {failure}; campaigning again in {backoff:?}");
                 state.modify(|state| state.failure = Some(failure));
-                shared.clock.sleep_until(shared.clock.now() + backoff).await;
+                first(
+                    shared.work.draining(),
+                    shared.clock.sleep_until(shared.clock.now() + backoff),
+                )
+                .await;
                 backoff = MAX_BACKOFF.min(backoff * 2);
             }
         }

@@ -68,8 +68,8 @@ impl Election {
     /// Campaigns in a background task, and runs `job` with the term whenever this member leads.
     ///
     /// If the leadership is lost, the job is cancelled and the member campaigns again. The campaign
-    /// ends when the job returns, on [`Campaign::resign`], and when the channel shuts down.
-    /// Until then it keeps the member in the group.
+    /// ends when the job returns, on [`Campaign::resign`], and when the channel shuts down; a
+    /// leader's job then continues until the member's RPC handlers have finished. Until then it keeps the member in the group.
     ///
     /// If the job panics, the member releases the leadership, logs the warning RG0916, reports it to
     /// [`Campaign::failed`], and campaigns again after 0.5 s. The delay doubles with each failure up to

@@ -32,7 +32,8 @@ impl Channel {
     ///
     /// # Cancel safety
     /// Dropping the future cancels the RPC. A request that flow control has not admitted is withdrawn.
-    /// A request that was already sent is still executed.
+    /// The target discards one that waits for a handler, unless it is totally ordered. A handler that
+    /// has started continues, so the request may still be executed.
     pub async fn call<A: Serialize, T: DeserializeOwned, E: DeserializeOwned, C: Codec>(
         &self,
         to: Address,
@@ -83,7 +84,7 @@ impl Channel {
         let args = codec::encode::<C, A>(args).map_err(|reason| RpcError::Encode { reason });
         let args = coop::charge_error(args).await?;
         let invocation = Invocation::Bytes { method: method.name().to_owned(), args };
-        let responses = invoke(self, to.into(), invocation, options).await?;
+        let responses = invoke(self, Callee::Handler, to.into(), invocation, options).await?;
         let read = |reply| codec::decode::<C, T>(&bytes_of(reply)?);
         Ok(Responses::with(responses, |from, status| match status {
             Status::Failed(Failure::Typed(error)) => Err(match codec::decode::<C, E>(&error) {
@@ -104,7 +105,7 @@ impl Channel {
         options: CallOptions,
     ) -> Result<Responses<Bytes>, RpcError> {
         let invocation = Invocation::Bytes { method: method.to_owned(), args: args.into() };
-        let responses = invoke(self, to.into(), invocation, options).await?;
+        let responses = invoke(self, Callee::Handler, to.into(), invocation, options).await?;
         Ok(Responses::new(responses, method, bytes_of))
     }
 
@@ -123,14 +124,39 @@ impl Channel {
             wire::Method::Named { name, .. } => name.clone(),
             wire::Method::Numbered(number) => format!("number {number}"),
         };
-        let responses = invoke(self, to.into(), Invocation::Values(call), options).await?;
+        let responses =
+            invoke(self, Callee::Handler, to.into(), Invocation::Values(call), options).await?;
         Ok(Responses::new(responses, &method, |reply| Ok(value_of(reply))))
     }
+}
+
+/// What serves an RPC at its targets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Callee {
+    /// A handler of the application.
+    Handler,
+    /// A service of this library, which keeps responding during a drain.
+    Service,
+}
+
+/// Calls a [service](Callee::Service) of one member with raw bytes.
+pub(crate) async fn call_service(
+    channel: &Channel,
+    to: Address,
+    method: &str,
+    args: Bytes,
+    options: CallOptions,
+) -> Result<Bytes, RpcError> {
+    let invocation = Invocation::Bytes { method: method.to_owned(), args };
+    let responses = invoke(channel, Callee::Service, to.into(), invocation, options).await?;
+    let only = responses.into_iter().next().ok_or(RpcError::NotMember(to))?;
+    outcome(to, only.status, method, bytes_of)
 }
 
 /// Makes an RPC, and returns one response per target.
 pub(crate) async fn invoke(
     channel: &Channel,
+    callee: Callee,
     to: Targets,
     invocation: Invocation,
     options: CallOptions,
@@ -171,7 +197,16 @@ pub(crate) async fn invoke(
     let path = path_of(&plan, route, &invocation, headers.len(), flags);
     let to = if plan.is_all { None } else { Some(plan.members.clone()) };
     let filter = filter.map(|f| f.0);
-    let call = Call { to, only_unicasts: plan.is_role, invocation, headers, wait, flags, filter };
+    let call = Call {
+        to,
+        only_unicasts: plan.is_role,
+        invocation,
+        headers,
+        wait,
+        flags,
+        filter,
+        is_refused_in_drain: callee == Callee::Handler,
+    };
     let shared = channel.shared();
     let op = shared.commands.next_op();
     let deadline = Some(shared.clock.now() + timeout);

@@ -41,7 +41,8 @@ impl<A, T, E, C> Method<A, T, E, C> {
 
     /// Sets how many handlers of this method a member runs at once. Default: 1,024.
     ///
-    /// Further requests wait in arrival order, and hold their callers' flow control credit. Only the
+    /// Further requests wait in arrival order, and hold their callers' flow control credit. One that
+    /// would wait too long for its deadline is refused with [`RpcError::Overloaded`]. Only the
     /// method that is passed to [`serve`](crate::ChannelBuilder::serve) needs the setting.
     ///
     /// # Panics
@@ -90,6 +91,17 @@ pub enum CallError<E> {
     /// The call failed for another reason.
     #[error(transparent)]
     Rpc(#[from] RpcError),
+}
+
+impl<E> CallError<E> {
+    /// Returns whether the handler has run or may have; see [`RpcError::may_have_run`].
+    #[must_use]
+    pub fn may_have_run(&self) -> bool {
+        match self {
+            Self::Handler(_) => true,
+            Self::Rpc(error) => error.may_have_run(),
+        }
+    }
 }
 
 const HANDLER_FAILED: &str = "RG0807";

@@ -29,36 +29,41 @@
 //!
 //! # Semantics
 //! - Handlers run concurrently on the tokio runtime in which the channel joined. Beyond a method's
-//!   [limit](Method::limit), requests wait at the target, and then flow control stops their callers.
-//!   Other methods are not affected.
+//!   [limit](Method::limit), requests wait at the target. Those that would wait too long for their
+//!   deadline are refused with [`RpcError::Overloaded`]. Other methods are not affected.
 //! - Each incarnation of a member executes a request at most once. After [`RpcError::Left`], or
 //!   [`RpcError::Timeout`] with `sent`, the request may or may not have been executed.
+//!   [`RpcError::may_have_run`] tells whether a retry is safe.
 //! - The deadline ([`CallOptions::timeout`]) covers the whole RPC, including waiting for flow
 //!   control. It is sent with the request, and handlers can read the remaining time
 //!   ([`Caller::remaining`]). An expired request is not started, and a running handler is cancelled
 //!   unless its method [runs to completion](Method::run_to_completion). A one-way call
 //!   ([`Wait::None`]) has no deadline once flow control has accepted it.
-//! - Dropping the future cancels the RPC. A request that was already sent is still executed.
-//! - A [shutdown](crate::Channel::shutdown) finishes the requests that have arrived, and refuses new ones
+//! - Dropping the future cancels the RPC. A target discards the request unless its handler has started.
+//! - A [shutdown](crate::Channel::shutdown) finishes the running handlers, and refuses other awaited requests
 //!   with [`RpcError::ShuttingDown`].
 //! - Typed methods work only between rgroups members. For JGroups members, use a [`ValueCall`] with
 //!   [`Channel::call_values`](crate::Channel::call_values).
 
 mod client;
 mod dispatcher;
+mod executor;
 mod filter;
 mod method;
 mod one_way;
-mod ordering;
+mod queue;
+mod request;
 mod responses;
+mod scheduler;
 mod server;
 mod service;
 mod targets;
 mod values;
 mod workers;
 
+pub(crate) use client::call_service;
 #[cfg(feature = "jgroups-objects")]
-pub(crate) use client::invoke;
+pub(crate) use client::{Callee, invoke};
 pub use filter::Filter;
 pub use method::{CallError, Method};
 pub use responses::{CallOptions, Responses, RpcError};

@@ -22,7 +22,7 @@ pub(super) async fn send(
     let deadline = Some(channel.shared().clock.now() + options.timeout);
     let headers = options.headers.with_trace_context().encode();
     let echo = plan.members.contains(&channel.address().0);
-    let draining = channel.shared().commands.draining_members();
+    let draining = channel.shared().view.borrow().draining.clone();
     let mut frame = Vec::with_capacity(32 + route.key().len() + headers.len() + args.len());
     RouteFrame { route: route.key(), echo, headers: &headers, body: &[] }.write(&mut frame);
     OneWayCall::write(&draining, args, &mut frame);

@@ -151,8 +151,8 @@ pub enum RpcError {
         /// The error message.
         message: String,
     },
-    /// The target has reached its limit of concurrent requests. It did not execute the request.
-    #[error("{} did not execute the RPC: it has reached its limit of concurrent requests", Named(*.0))]
+    /// The target has too many requests to serve this one in time. It did not execute the request.
+    #[error("{} did not execute the RPC: it is overloaded", Named(*.0))]
     Overloaded(Address),
     /// The target is shutting down. It did not execute the request, so another member can.
     #[error("{} did not execute the RPC: it is shutting down", Named(*.0))]
@@ -197,6 +197,36 @@ pub enum RpcError {
 }
 
 readable_debug!(RpcError);
+
+impl RpcError {
+    /// Returns whether the request has taken effect at the target, or may have, in whole or in part.
+    ///
+    /// If this returns `false`, the handler has not started and never will, so the call can be repeated
+    /// safely. Otherwise, repeat it only if the method is idempotent.
+    #[must_use]
+    pub fn may_have_run(&self) -> bool {
+        match self {
+            Self::Send(error) => *error == SendError::Closed,
+            Self::Timeout { sent, .. } => *sent,
+            Self::Left(_)
+            | Self::Remote { .. }
+            | Self::CoveredByState(_)
+            | Self::Decode { .. }
+            | Self::NotAwaited(_)
+            | Self::Rejected(_) => true,
+            Self::TooManyCalls { .. }
+            | Self::NoTargets { .. }
+            | Self::Encode { .. }
+            | Self::NotMember(_)
+            | Self::OnlyValues(_)
+            | Self::NoSuchMethod { .. }
+            | Self::Overloaded(_)
+            | Self::ShuttingDown(_)
+            | Self::Unreadable(_)
+            | Self::MissingFromState(_) => false,
+        }
+    }
+}
 
 impl Diagnose for RpcError {
     fn code(&self) -> &'static str {

@@ -6,21 +6,22 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested, Respond};
+use rgroups_core::services::rpc::{
+    Abandoned, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve,
+};
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
-use rgroups_core::{Notice, ServiceRequest, Time, VecMap};
+use rgroups_core::{AppEvent, Notice, ServiceRequest, Time, VecMap};
 use tokio::sync::oneshot;
 
 use super::dispatcher::Dispatcher;
+use super::executor::Executor;
 use super::method::Limits;
-use super::ordering::CallerQueues;
 use super::values::MethodName;
-use super::workers::Workers;
 use crate::channel::{Extension, Owner};
 use crate::copier::COPY_BELOW;
 use crate::driver::Service;
@@ -93,23 +94,16 @@ pub(super) struct Registry {
 impl Extension for Registry {
     fn start(&self, owner: &Arc<Owner>, _seed: u64) -> Result<(), ConnectError> {
         let shared = &owner.shared;
-        let executor = Arc::new(Executor {
-            shared: Arc::clone(shared),
-            owner: Arc::downgrade(owner),
-            inline: self.inline,
-            queues: self.in_order.then(CallerQueues::default),
-            workers: Workers::default(),
-        });
-        let mut service = Handlers::default();
+        let executor = Arc::new(Executor::new(owner, self.inline, self.in_order));
+        let mut service = Handlers {
+            named: BTreeMap::new(),
+            numbered: VecMap::new(),
+            executor: Arc::clone(&executor),
+            runtime_sentinel: None,
+        };
         for (method, handler, limits) in &self.handlers {
             let start = |route| {
-                Dispatcher::start(
-                    shared,
-                    route,
-                    Arc::clone(handler),
-                    *limits,
-                    Arc::clone(&executor),
-                )
+                Dispatcher::start(route, Arc::clone(handler), *limits, Arc::clone(&executor))
             };
             let replaced = match method {
                 MethodName::Named(name) => {
@@ -145,23 +139,12 @@ pub(super) fn numbered_route(number: i16) -> Route {
     Route::new(RouteKind::Method, &format!("rgroups.number {number}"))
 }
 
-/// Where and in which order the handlers of a member run.
-#[derive(Debug)]
-pub(super) struct Executor {
-    pub(super) shared: Arc<Shared>,
-    pub(super) owner: Weak<Owner>,
-    /// Whether handlers start on the driver's thread.
-    pub(super) inline: bool,
-    /// The per-caller queues, if requests are executed in order.
-    pub(super) queues: Option<CallerQueues>,
-    pub(super) workers: Workers,
-}
-
 /// The methods of a running member.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Handlers {
     named: BTreeMap<String, Arc<Dispatcher>>,
     numbered: VecMap<i16, Arc<Dispatcher>>,
+    executor: Arc<Executor>,
     /// Closes when the application's runtime shuts down and drops the task that holds the receiver.
     runtime_sentinel: Option<oneshot::Sender<()>>,
 }
@@ -190,11 +173,15 @@ impl Service for Handlers {
     }
 
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
+        if let Some(&Abandoned { request }) = notice.body.get() {
+            self.executor.update(|scheduler, now| scheduler.abandon(request, now));
+            return None;
+        }
         let dispatcher = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));
         let Some(dispatcher) = dispatcher else { return Some(notice) };
         let mut requested: Requested = notice.body.take()?;
-        // The job keeps a shutdown from ending between this check and the start of the handler.
-        let _job = shared.work.begin();
+        // The job keeps a shutdown from ending between this check and the request's submission.
+        let _job = shared.work.begin_request();
         if shared.work.is_draining() {
             let answer = CallAnswer::Failed(Failure::ShuttingDown);
             shared
@@ -209,6 +196,20 @@ impl Service for Handlers {
         }
         dispatcher.inbox.push([Item::Request(requested)]);
         None
+    }
+
+    /// The stack takes operations only once it has a view.
+    fn on_membership(&self, shared: &Shared, _event: &AppEvent) {
+        shared.commands.push(Request::Command(Serve::Start.detached()));
+    }
+
+    fn drain(&self, shared: &Shared) {
+        shared.announce_drain();
+        self.executor.update(|scheduler, now| scheduler.drain(now));
+    }
+
+    fn close(&self) {
+        self.executor.update(|scheduler, now| scheduler.close(now));
     }
 }
 

@@ -15,8 +15,8 @@ pub enum Targets {
     All,
     /// The listed members.
     These(Vec<Address>),
-    /// The members that have this [role](crate::ChannelBuilder::role) when the RPC starts. If there
-    /// are none, the RPC fails with [`RpcError::NoTargets`].
+    /// The members that have this [role](crate::ChannelBuilder::role) when the RPC starts, and are not
+    /// known to be shutting down. If there are none, the RPC fails with [`RpcError::NoTargets`].
     Role(String),
 }
 
@@ -63,7 +63,7 @@ fn resolve(
             ))
         }
         Targets::Role(role) => {
-            let mut members = channel.view().with_role(&role);
+            let mut members = channel.shared().view.borrow().with_role(&role);
             members.retain(is_included);
             if members.is_empty() {
                 return Err(RpcError::NoTargets { role: Some(role) });

@@ -281,9 +281,7 @@ async fn fetch(
         let timeout = deadline.since(clock.now());
         let flags = Flags::OOB | Flags::NO_FC;
         let options = CallOptions { timeout, flags, ..CallOptions::default() };
-        let only =
-            channel.call_bytes(member, METHOD, key.clone(), options).await?.into_iter().next();
-        only.map_or(Err(RpcError::NotMember(member)), |(_, response)| response)
+        crate::services::rpc::call_service(channel, member, METHOD, key.clone(), options).await
     };
     // A member that left with the request may have had the only state.
     let mut lost_provider = None;

@@ -14,7 +14,7 @@ use super::replica::MapReplica;
 use super::{Changes, MapError};
 use crate::channel::ChannelBuilder;
 use crate::coop;
-use crate::services::rpc::{CallOptions, Responses, Targets, invoke};
+use crate::services::rpc::{CallOptions, Callee, Responses, Targets, invoke};
 use crate::types::error::CloseError;
 use crate::{Channel, Events, ObjectValue};
 
@@ -288,7 +288,7 @@ impl ReplicatedMap {
         let call =
             Invocation::Values(coop::charge_error(change.to_call().map_err(unusable)).await?);
         let options = CallOptions { timeout: self.timeout, ..CallOptions::default() };
-        let mut responses = invoke(channel, Targets::All, call, options).await?;
+        let mut responses = invoke(channel, Callee::Service, Targets::All, call, options).await?;
         // These members have no replica any more, or have fetched one that contains the change.
         responses.retain(|r| {
             !matches!(r.status, Status::Left | Status::Failed(Failure::CoveredByState))

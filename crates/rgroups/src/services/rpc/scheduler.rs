@@ -1,0 +1,229 @@
+//! Decides when each request of a member starts, or that it is refused.
+//!
+//! A request needs a slot of its method. If requests run in order, it first needs the only slot of its
+//! caller. Both kinds of slot have a [`Queue`] with admission control.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rgroups_core::{Time, Uuid};
+
+use super::queue::{Deadline, Queue, Ticket, Verdict, Verdicts};
+
+/// What the scheduler knows about a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    /// The index that [`Scheduler::add_method`] returned.
+    pub(super) method: usize,
+    /// The caller, if the request must follow its earlier ones.
+    pub(super) after: Option<Uuid>,
+    /// The stack's id of the request, unless it must run once it has arrived.
+    pub(super) refusable: Option<u64>,
+    /// Set only if the request is refusable.
+    pub(super) deadline: Option<Deadline>,
+}
+
+/// The slots of a running request, and when it took them.
+#[derive(Debug)]
+pub(super) struct Slots {
+    method: (usize, Time),
+    caller: Option<(Uuid, Time)>,
+}
+
+#[derive(Debug)]
+pub(super) enum Decision {
+    /// The request runs, and must return its slots to [`Scheduler::finish`].
+    Start(Slots),
+    Refuse(Refusal),
+}
+
+/// Why a request is not started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Shed,
+    /// Its deadline had passed when it arrived.
+    Expired,
+    /// Its caller has cancelled it, or has left.
+    Abandoned,
+    ShuttingDown,
+}
+
+#[derive(Debug)]
+struct Waiting<T> {
+    request: T,
+    demand: Demand,
+    stage: Stage,
+}
+
+/// The queue in which a request waits.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Caller(Uuid),
+    /// That of its method. It may hold its caller's slot, since the given time.
+    Method(Option<(Uuid, Time)>),
+}
+
+#[derive(Debug)]
+pub(super) struct Scheduler<T> {
+    methods: Vec<Queue>,
+    callers: BTreeMap<Uuid, Queue>,
+    waiting: BTreeMap<Ticket, Waiting<T>>,
+    /// The tickets of the refusable requests in `waiting`.
+    refusable: BTreeMap<u64, Ticket>,
+    last_ticket: Ticket,
+    /// The output of the queues. It is empty between calls.
+    verdicts: Verdicts,
+    decisions: VecDeque<(T, Decision)>,
+}
+
+impl<T> Default for Scheduler<T> {
+    fn default() -> Self {
+        Self {
+            methods: Vec::new(),
+            callers: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            refusable: BTreeMap::new(),
+            last_ticket: 0,
+            verdicts: Verdicts::new(),
+            decisions: VecDeque::new(),
+        }
+    }
+}
+
+impl<T> Scheduler<T> {
+    /// Adds a method that runs up to `slots` requests at once, and returns its index.
+    pub(super) fn add_method(&mut self, slots: usize) -> usize {
+        self.methods.push(Queue::new(slots));
+        self.methods.len() - 1
+    }
+
+    /// Returns the next request that has been decided.
+    pub(super) fn poll(&mut self) -> Option<(T, Decision)> {
+        self.decisions.pop_front()
+    }
+
+    /// Adds a request that has arrived.
+    pub(super) fn submit(&mut self, request: T, demand: Demand, is_draining: bool, now: Time) {
+        if is_draining && demand.refusable.is_some() {
+            return self.decisions.push_back((request, Decision::Refuse(Refusal::ShuttingDown)));
+        }
+        if demand.deadline.is_some_and(|deadline| deadline.at <= now) {
+            return self.decisions.push_back((request, Decision::Refuse(Refusal::Expired)));
+        }
+        if demand.after.is_none() && self.methods[demand.method].try_start(now) {
+            let slots = Slots { method: (demand.method, now), caller: None };
+            return self.decisions.push_back((request, Decision::Start(slots)));
+        }
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        let stage = demand.after.map_or(Stage::Method(None), Stage::Caller);
+        self.waiting.insert(ticket, Waiting { request, demand, stage });
+        self.refusable.extend(demand.refusable.map(|id| (id, ticket)));
+        let queue = match demand.after {
+            Some(caller) => {
+                if !self.callers.contains_key(&caller) {
+                    self.callers.retain(|_, queue| !queue.is_idle(now));
+                }
+                self.callers.entry(caller).or_insert_with(|| Queue::new(1))
+            }
+            None => &mut self.methods[demand.method],
+        };
+        queue.arrive(ticket, demand.deadline, now, &mut self.verdicts);
+        self.apply_verdicts(now);
+    }
+
+    /// Frees the slots of a request that has ended.
+    pub(super) fn finish(&mut self, slots: Slots, now: Time) {
+        let (method, started) = slots.method;
+        self.methods[method].finish(Some(started), now, &mut self.verdicts);
+        if let Some((caller, started)) = slots.caller {
+            self.free_caller(caller, Some(started), now);
+        }
+        self.apply_verdicts(now);
+    }
+
+    /// Refuses the request with this id, if it is waiting.
+    pub(super) fn abandon(&mut self, id: u64, now: Time) {
+        if let Some(ticket) = self.refusable.get(&id).copied() {
+            self.refuse(ticket, Refusal::Abandoned, now);
+            self.apply_verdicts(now);
+        }
+    }
+
+    /// Refuses all waiting requests that are refusable.
+    pub(super) fn drain(&mut self, now: Time) {
+        let refusable =
+            self.waiting.iter().filter(|(_, waiting)| waiting.demand.refusable.is_some());
+        self.refuse_all(refusable.map(|(ticket, _)| *ticket).collect(), now);
+    }
+
+    /// Refuses all waiting requests, because the member has ended.
+    pub(super) fn close(&mut self, now: Time) {
+        self.refuse_all(self.waiting.keys().copied().collect(), now);
+    }
+
+    fn refuse_all(&mut self, tickets: Vec<Ticket>, now: Time) {
+        // The latest go first, so that none of them inherits a caller's slot and starts.
+        for ticket in tickets.into_iter().rev() {
+            self.refuse(ticket, Refusal::ShuttingDown, now);
+            self.apply_verdicts(now);
+        }
+    }
+
+    fn take(&mut self, ticket: Ticket) -> Option<Waiting<T>> {
+        let waiting = self.waiting.remove(&ticket)?;
+        if let Some(id) = waiting.demand.refusable {
+            self.refusable.remove(&id);
+        }
+        Some(waiting)
+    }
+
+    fn refuse(&mut self, ticket: Ticket, refusal: Refusal, now: Time) {
+        let Some(Waiting { request, demand, stage }) = self.take(ticket) else { return };
+        match stage {
+            Stage::Caller(caller) => {
+                if let Some(queue) = self.callers.get_mut(&caller) {
+                    queue.remove(ticket);
+                }
+            }
+            Stage::Method(caller) => {
+                self.methods[demand.method].remove(ticket);
+                if let Some((caller, _)) = caller {
+                    self.free_caller(caller, None, now);
+                }
+            }
+        }
+        self.decisions.push_back((request, Decision::Refuse(refusal)));
+    }
+
+    fn free_caller(&mut self, caller: Uuid, started: Option<Time>, now: Time) {
+        if let Some(queue) = self.callers.get_mut(&caller) {
+            queue.finish(started, now, &mut self.verdicts);
+        }
+    }
+
+    fn apply_verdicts(&mut self, now: Time) {
+        while let Some((ticket, verdict)) = self.verdicts.pop_front() {
+            match verdict {
+                Verdict::Start => self.advance(ticket, now),
+                Verdict::Shed => self.refuse(ticket, Refusal::Shed, now),
+            }
+        }
+    }
+
+    /// Moves a request that has been given a slot to its method's queue, or starts it.
+    fn advance(&mut self, ticket: Ticket, now: Time) {
+        let Some(waiting) = self.waiting.get_mut(&ticket) else { return };
+        let Demand { method, deadline, .. } = waiting.demand;
+        match waiting.stage {
+            Stage::Caller(caller) => {
+                waiting.stage = Stage::Method(Some((caller, now)));
+                self.methods[method].arrive(ticket, deadline, now, &mut self.verdicts);
+            }
+            Stage::Method(caller) => {
+                let Some(Waiting { request, .. }) = self.take(ticket) else { return };
+                let slots = Slots { method: (method, now), caller };
+                self.decisions.push_back((request, Decision::Start(slots)));
+            }
+        }
+    }
+}
