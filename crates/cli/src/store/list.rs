@@ -28,7 +28,12 @@ pub(super) async fn list(
     let kinds = if kinds.is_empty() { ListedKind::value_variants() } else { kinds };
     as_client(a, async |ch| {
         output::await_names(ch, &ch.view()).await;
+        let mut listed = Vec::new();
         for kind in kinds.iter().copied().map(object_kind) {
+            if listed.contains(&kind) {
+                continue;
+            }
+            listed.push(kind);
             let objects = ch.store_objects(kind).with_prefix(prefix);
             let mut cursor = None;
             loop {

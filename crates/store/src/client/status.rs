@@ -163,8 +163,16 @@ impl StatusTracker {
         if peers.is_surveying() {
             return Availability::Synchronizing;
         }
+        let is_starting = self.status.availability == Availability::Synchronizing
+            && now < joined_at + cx.config.silence() * 2;
+        let awaits_replicas = is_starting && !peers.hears_view(now);
         if peers.is_suspended(now) || status.store.is_none() && !status.conflict.is_empty() {
-            return Availability::Conflict;
+            // An operator chooses by this status, so it must not lack a copy that is merely slower.
+            return if awaits_replicas {
+                Availability::Synchronizing
+            } else {
+                Availability::Conflict
+            };
         }
         if peers.has_majority(now) && !peers.has_store_stalled(now) {
             return match self.connected_at {
@@ -177,9 +185,7 @@ impl StatusTracker {
                 _ => Availability::Synchronizing,
             };
         }
-        let is_starting = self.status.availability == Availability::Synchronizing
-            && now < joined_at + cx.config.silence() * 2;
-        if is_starting && !peers.hears_view(now) {
+        if awaits_replicas {
             return Availability::Synchronizing;
         }
         if peers.store.is_some() {

@@ -161,9 +161,17 @@ impl StoreStatus {
         status
     }
 
+    /// Returns the failed replicas whose copies are not corrupt.
+    fn repairable_replicas(&self) -> Vec<&str> {
+        let failed =
+            self.failed_replicas.iter().filter(|name| !self.corrupt_replicas.contains(name));
+        failed.map(String::as_str).collect()
+    }
+
     fn write_storage_faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.failed_replicas.is_empty() {
-            let failed = printable(&self.failed_replicas.join(", "));
+        let failed = self.repairable_replicas();
+        if !failed.is_empty() {
+            let failed = printable(&failed.join(", "));
             write!(f, "; the storage of {failed} has failed (see RG0929 in the log)")?;
         }
         if !self.stalled_replicas.is_empty() {
@@ -215,12 +223,20 @@ impl StoreStatus {
                     )?,
                 }
                 self.write_storage_faults(f)?;
-                if !self.failed_replicas.is_empty() || !self.stalled_replicas.is_empty() {
+                if !self.repairable_replicas().is_empty() || !self.stalled_replicas.is_empty() {
                     f.write_str("; a voter resumes by itself once its disk works")?;
                 }
                 if !self.conflict.is_empty() {
                     // A recovery would make a second store serve.
                     return Ok(());
+                }
+                if !self.voters.is_empty()
+                    && self.voters.iter().all(|voter| self.corrupt_replicas.contains(&voter.name))
+                {
+                    return f.write_str(
+                        "; restore a backup into an empty directory, such as a voter's \
+                         `salvaged-ID.backup`",
+                    );
                 }
                 f.write_str(
                     "; restart the missing voters or repair the network, or run `rgroups store \
@@ -307,7 +323,17 @@ fn admin_result(
             return Ok(StoreCopy { id: store, member: Address(member), bytes });
         }
         Err(AdminError::NoReplica) => return Err(Kind::Unavailable(Box::new(service.status()))),
-        Err(AdminError::HasMajority) => "a majority of its voters is reachable".to_owned(),
+        Err(AdminError::HasMajority) => {
+            let mut why = "a majority of its voters is reachable".to_owned();
+            let stalled = service.status().stalled_replicas;
+            if !stalled.is_empty() {
+                let names = printable(&stalled.join(", "));
+                why += &format!(
+                    "; if the stalled disks of {names} are lost, stop those members first"
+                );
+            }
+            why
+        }
         Err(AdminError::NotEmpty(id)) => {
             format!("the store {id} has been written to, so only the option `replace` discards it")
         }

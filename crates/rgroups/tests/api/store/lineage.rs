@@ -321,6 +321,21 @@ fn new_members_do_not_guess_between_two_serving_stores() {
 }
 
 #[test]
+fn first_status_of_a_conflict_lists_the_slower_replicas_too() {
+    simulate(async |net| {
+        let ([a, _b, _c], later) = two_stores(&net, durable, durable).await;
+        meet(&net, &a, &later).await;
+        net.set_latency(crate::simulated::ms(1), crate::simulated::ms(100));
+        for index in 0..8 {
+            let client = net.host(&format!("tool {index}")).builder().store_client();
+            let client = crate::simulated::join(client).await;
+            let stores = status(&client).conflict;
+            assert_eq!(stores.iter().map(|store| store.replicas.len()).sum::<usize>(), 4);
+        }
+    });
+}
+
+#[test]
 fn client_of_a_lost_store_on_disk_waits_for_a_command() {
     simulate(async |net| {
         let mut nodes: [Node; 3] = replicas(&net, durable).await;
