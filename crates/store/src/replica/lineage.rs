@@ -54,8 +54,11 @@ impl Replica {
             Some(store) if self.meta.has_copy => {
                 return Err(ReplicaError::NotPinned { store: store.id, pin });
             }
-            // This is not written to the directory, so a mistyped pin leaves no trace.
-            Some(_) | None => self.meta.store = Some(Identity::new(pin, &[])),
+            // This is written to the directory only once the store is met, so a mistyped pin leaves no trace.
+            Some(_) | None => {
+                self.meta.store = Some(Identity::new(pin, &[]));
+                self.has_only_pin = true;
+            }
         }
         Ok(())
     }
@@ -89,7 +92,8 @@ impl Replica {
 
     /// The first founder of the view starts the store. The others join it when it asks for their vote.
     fn decide_without_copy(&self, peers: &Peers, now: Time) -> Option<Decision> {
-        if peers.store != self.meta.store {
+        let is_pin_confirmed = self.has_only_pin && peers.copies(now).next().is_some();
+        if peers.store != self.meta.store || is_pin_confirmed {
             return peers.store.clone().map(Decision::StandBy);
         }
         let founders = self.founders(peers, now).filter(|_| self.meta.store.is_none())?;

@@ -114,6 +114,8 @@ struct Replica {
     epochs: u64,
     /// The leader proposes no yield or suspension before this time.
     next_proposal: Time,
+    /// Whether `meta.store` comes from the pin, and is not in the directory yet.
+    has_only_pin: bool,
     /// When this replica last reached a majority.
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
@@ -145,6 +147,7 @@ pub(crate) fn spawn(
         last_voters: Vec::new(),
         epochs: 0,
         next_proposal: Time::ZERO,
+        has_only_pin: false,
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
     };
@@ -344,6 +347,7 @@ impl Replica {
     /// Replaces the persistent data by an identity.
     async fn reset(&mut self, id: NodeId, store: Option<Identity>, has_copy: bool) -> Result<()> {
         self.meta = Meta { id, store, has_copy, ..self.meta.clone() };
+        self.has_only_pin = false;
         self.write(vec![Write::Reset(self.meta.clone())]).await
     }
 

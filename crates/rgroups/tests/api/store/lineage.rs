@@ -434,6 +434,19 @@ fn pin_forbids_a_founding_and_includes_successors() {
 }
 
 #[test]
+fn pinned_standby_remembers_its_store_without_the_pin() {
+    simulate(async |net| {
+        let ([a, _b, _c], later) = two_stores(&net, durable, durable).await;
+        meet(&net, &a, &later).await;
+        let mut standby = Node::start(&net, "D", |b| durable(b).store_id(id(&a))).await;
+        until(|| uses(&standby, id(&a))).await;
+        sleep(secs(1)).await;
+        restart_all(std::slice::from_mut(&mut standby), durable).await;
+        assert_eq!(read(&standby, 1).await, Some(1));
+    });
+}
+
+#[test]
 fn wrong_pin_changes_nothing() {
     simulate(async |net| {
         let wrong: StoreId = "1-00000002".parse().unwrap();
