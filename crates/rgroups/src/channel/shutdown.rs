@@ -24,6 +24,9 @@ const LEAVE_RESERVE: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the one-way calls that were sent before their callers learned of it.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(100);
 
+/// How long a shutdown waits for its announcement, which a member that is rejoining cannot make.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Starts the leave when it is dropped, so that a cancelled shutdown still ends the member.
 /// It has the time by which the member must have left.
 struct Leave<'a>(&'a Shared, Option<Time>);
@@ -90,7 +93,10 @@ impl Channel {
         let takes_one_way_calls = shared.routes.one_way_calls.load(Ordering::Relaxed) > 0;
         // The grace period counts as a request, so that no leadership passes during it.
         let in_flight = shared.work.begin_request();
-        shared.start_draining();
+        if shared.start_draining() {
+            let until = began + ANNOUNCEMENT_TIMEOUT.min(drain / 2);
+            shared.clock.timeout_at(until, shared.drain_announced()).await;
+        }
         if takes_one_way_calls {
             shared.clock.sleep_until(began + IN_FLIGHT_GRACE.min(drain / 2)).await;
         }

@@ -34,8 +34,11 @@ pub(crate) trait Service: Any + Debug + Send + Sync {
     /// Adds the service's state to the member's report.
     fn report(&self, _shared: &Shared, _report: &mut MemberReport) {}
 
-    /// Refuses the work that has not started, because a shutdown has begun.
-    fn drain(&self, _shared: &Shared) {}
+    /// Refuses the work that has not started, because a shutdown has begun. Returns whether the other
+    /// members need to know.
+    fn drain(&self) -> bool {
+        false
+    }
 
     /// Prepares for the member's leave, for at most `timeout`. Returns true if the service closes the
     /// command queue itself when it is done.

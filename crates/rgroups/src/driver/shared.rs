@@ -181,18 +181,25 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
-    /// Begins the drain of a shutdown.
-    pub(crate) fn start_draining(&self) {
+    /// Begins the drain of a shutdown. Returns whether it will be announced, which only a member with a
+    /// role or with handlers needs.
+    pub(crate) fn start_draining(&self) -> bool {
         self.work.start_draining();
-        if self.installed_view().metadata(self.local, ROLE_KEY).is_some() {
-            self.announce_drain();
+        let mut is_announced = self.installed_view().metadata(self.local, ROLE_KEY).is_some();
+        for service in self.services.all().iter() {
+            is_announced |= service.drain();
         }
-        self.services.all().iter().for_each(|service| service.drain(self));
+        if is_announced {
+            self.commands.push(Request::Command(Serve::Drain.detached()));
+        }
+        is_announced
     }
 
-    /// Tells the other members to send no further requests. Idempotent.
-    pub(crate) fn announce_drain(&self) {
-        self.commands.push(Request::Command(Serve::Drain.detached()));
+    /// Waits until the driver has announced the drain. It has then responded to every request that
+    /// the announcement does not refuse, or has passed it to a handler.
+    pub(crate) async fn drain_announced(&self) {
+        let is_done = |state: &ViewState| state.closed || state.draining.contains(&self.local.0);
+        self.view.wait_for(|state| is_done(state).then_some(())).await;
     }
 
     /// Makes the member leave, after its services have prepared for at most `timeout`.

@@ -97,14 +97,16 @@ async fn run(net: TestNet, seed: u64) -> Run {
     for host in &hosts {
         let starts = Arc::clone(&starts);
         let method = JOB.limit(rng.between(1, 3) as usize);
-        let mut builder =
-            host.builder_with(network.preset()).serve(method, move |_, (index, millis, _)| {
+        let mut builder = host.builder_with(network.preset_for_store()).serve(
+            method,
+            move |_, (index, millis, _)| {
                 starts.lock().unwrap().push((index, Instant::now()));
                 async move {
                     sleep(ms(millis)).await;
                     Ok(())
                 }
-            });
+            },
+        );
         if is_in_order {
             builder = builder.serve_in_order();
         }

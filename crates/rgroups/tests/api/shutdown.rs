@@ -106,6 +106,8 @@ fn draining_member_loses_its_role_at_once_even_for_a_joiner() {
 fn leadership_passes_after_the_last_handler() {
     simulate(async |net| {
         let (_, [a, b, _c]) = start(&net, worker).await;
+        // A new store grants nothing for one lease.
+        drop(b.lock("l").lock().await.unwrap());
         b.election("e").while_leader(|_| pending()).unwrap();
         sleep(secs(1)).await;
         let began = net.elapsed();

@@ -201,6 +201,7 @@ impl Cluster {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            began: None,
             is_refused_in_drain: false,
         };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {

@@ -64,6 +64,7 @@ impl Cluster {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            began: None,
             is_refused_in_drain: false,
         };
         self.submit(incarnation, call.command(op, Some(within)));

@@ -62,6 +62,8 @@ pub struct Call {
     pub flags: Flags,
     /// Selects the acceptable replies. `None` accepts all.
     pub filter: Option<Filter>,
+    /// When the application began the RPC, if it has waited before its submission. `None` means now.
+    pub began: Option<Time>,
     /// Whether a target that has announced its [drain](Serve::Drain) certainly refuses the request. The
     /// RPC then does not wait for it.
     pub is_refused_in_drain: bool,

@@ -69,6 +69,7 @@ fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
         filter: None,
         headers: Default::default(),
         only_unicasts: false,
+        began: None,
         is_refused_in_drain: true,
     };
     c.command(i, call.command(op, Some(timeout)));
@@ -500,6 +501,7 @@ fn native_request_is_not_multicast_in_a_mixed_view() {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            began: None,
             is_refused_in_drain: true,
         };
         c.command(0, call.command(op, Some(timeout)));
@@ -530,6 +532,7 @@ fn only_rpc_to_all_or_all_others_is_multicast() {
             filter: None,
             headers: Default::default(),
             only_unicasts: false,
+            began: None,
             is_refused_in_drain: true,
         };
         c.command(0, call.command(op, Some(timeout)));

@@ -91,7 +91,7 @@ mod tests {
 
     /// Returns the number of routes and of inboxes that the next query starts from.
     fn work(index: &BacklogIndex) -> (usize, usize) {
-        (index.changed().len(), index.listed.lock().unwrap().len())
+        (index.changed().len(), index.listed.lock().expect("not poisoned").len())
     }
 
     #[test]

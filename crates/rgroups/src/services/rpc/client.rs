@@ -197,6 +197,8 @@ pub(crate) async fn invoke(
     let path = path_of(&plan, route, &invocation, headers.len(), flags);
     let to = if plan.is_all { None } else { Some(plan.members.clone()) };
     let filter = filter.map(|f| f.0);
+    let shared = channel.shared();
+    let began = shared.clock.now();
     let call = Call {
         to,
         only_unicasts: plan.is_role,
@@ -205,11 +207,11 @@ pub(crate) async fn invoke(
         wait,
         flags,
         filter,
+        began: Some(began),
         is_refused_in_drain: callee == Callee::Handler,
     };
-    let shared = channel.shared();
     let op = shared.commands.next_op();
-    let deadline = Some(shared.clock.now() + timeout);
+    let deadline = Some(began + timeout);
     let command = call.command(op, Some(timeout));
     match shared.commands.call(op, command, deadline, None, path).await.output::<Call>() {
         Ok(outcome) => Ok(outcome.responses),

@@ -200,12 +200,13 @@ impl Service for Handlers {
 
     /// The stack takes operations only once it has a view.
     fn on_membership(&self, shared: &Shared, _event: &AppEvent) {
-        shared.commands.push(Request::Command(Serve::Start.detached()));
+        let command = if shared.work.is_draining() { Serve::Drain } else { Serve::Start };
+        shared.commands.push(Request::Command(command.detached()));
     }
 
-    fn drain(&self, shared: &Shared) {
-        shared.announce_drain();
+    fn drain(&self) -> bool {
         self.executor.update(|scheduler, now| scheduler.drain(now));
+        true
     }
 
     fn close(&self) {
