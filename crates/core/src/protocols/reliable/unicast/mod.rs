@@ -52,6 +52,8 @@ pub struct ReliableUnicast {
     backpressure: Option<Backpressure>,
     /// The outgoing connections, by peer.
     sends: VecMap<Uuid, SendConnection>,
+    /// The id of the last outgoing connection to each peer that was dropped with unacknowledged messages.
+    abandoned: VecMap<Uuid, i16>,
     /// The incoming connections, by peer.
     receives: VecMap<Uuid, ReceiveConnection>,
     /// Messages that arrived before the first message of their connection.
@@ -196,7 +198,10 @@ impl ReliableUnicast {
         // that request.
         self.sends.retain(|m, conn| {
             let over = left(m) && conn.is_busy();
-            self.counters.abandoned_messages += if over { conn.window.messages() } else { 0 };
+            if over {
+                self.counters.abandoned_messages += conn.window.messages();
+                self.abandoned.insert(*m, conn.conn_id);
+            }
             !over
         });
         let states = self.sends.iter_mut().map(|(m, c)| (m, &mut c.state));

@@ -35,7 +35,7 @@ const MAX_IDLE_CONNECTIONS: usize = 128;
 pub(super) struct SendConnection {
     pub(super) window: Window,
     pub(super) state: ConnectionState,
-    conn_id: i16,
+    pub(super) conn_id: i16,
     /// Unacknowledged synchronous sends. Tracked only for JGroups peers: they may not run RSVP, so
     /// this layer's acknowledgement is reported to RSVP as the confirmation of receipt.
     syncs: SentSyncMessages,
@@ -276,6 +276,7 @@ impl ReliableUnicast {
             return cx.drop_from_peer(DropReason::Malformed, Some(peer));
         };
         let Some(conn) = self.sends.get(&peer) else {
+            self.close_abandoned(peer, cx);
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
         if self.budget.is_duplicate(peer, cx.local(), list, cx.now) {
@@ -298,6 +299,17 @@ impl ReliableUnicast {
         }
     }
 
+    /// Tells a member that has returned to stop requesting the messages that were abandoned at its
+    /// exclusion.
+    fn close_abandoned(&self, peer: Uuid, cx: &mut Cx<'_>) {
+        let Some(&conn_id) = self.abandoned.get(&peer) else { return };
+        if cx.is_member(peer) && capabilities::is_rgroups(peer) {
+            let close = self.control(peer, Flags::NO_FC, UnicastHeader::Close { conn_id });
+            // A queued first message that it overtook would open the connection again.
+            cx.send_down(Message { priority: crate::Priority::Data, ..close.into() });
+        }
+    }
+
     /// Retransmits the last message, or sends a probe, on each connection whose acknowledgement is
     /// overdue. Abandons connections to unresponsive non-members.
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
@@ -310,6 +322,7 @@ impl ReliableUnicast {
             }
             if !cx.is_member(*peer) && cx.now.since(conn.oldest_unacked_since) >= give_up {
                 self.counters.abandoned_messages += conn.window.messages();
+                self.abandoned.insert(*peer, conn.conn_id);
                 return false;
             }
             waiting = true;
@@ -370,6 +383,9 @@ impl ReliableUnicast {
     /// Removes the idle connections to non-members before they expire, if there are many. Otherwise
     /// memory would grow with the rate at which members come and go.
     pub(super) fn limit_idle_sends(&mut self, view: &crate::View, now: Time) {
+        if self.abandoned.len() > view.members.len() + MAX_IDLE_CONNECTIONS {
+            self.abandoned.retain(|peer, _| view.contains(*peer));
+        }
         if self.sends.len() > view.members.len() + MAX_IDLE_CONNECTIONS {
             self.sends.retain(|peer, conn| {
                 let is_in_use = conn.is_busy() || now.since(conn.used_at) < ConnectionState::GRACE;

@@ -133,6 +133,33 @@ fn messages_to_a_departed_member_are_abandoned() {
 }
 
 #[test]
+fn member_that_returns_stops_requesting_abandoned_messages() {
+    use crate::testing::cluster::rgroups_uuid;
+    let (sender, receiver) = (rgroups_uuid(1), rgroups_uuid(2));
+    let both = |number| Arc::new(View::new(number, sender, [sender, receiver].to_vec()));
+    let mut g: Vec<TestStack> = Vec::new();
+    for (number, member) in [(1, sender), (2, receiver)] {
+        let layer = ReliableUnicast::new(Unicast3Config::default());
+        let mut stack = TestStack::without_top_probe(
+            number,
+            member,
+            [Box::new(layer) as Box<dyn Protocol>].into(),
+        );
+        stack.install(both(1));
+        g.push(stack);
+    }
+    for _ in 0..3 {
+        g[0].send(wire::Message::unicast(receiver, Body::bytes(&b"x"[..])), None);
+    }
+    exchange(&mut g, |_, _, m| seqno_of(m) == Some(2));
+    g[0].install(Arc::new(View::new(2, sender, [sender].to_vec())));
+    g[0].install(both(3));
+    traffic(&mut g, ROUND * 4);
+    assert_eq!(traffic(&mut g, ROUND * 10), 0);
+    assert_eq!(g[1].delivered().len(), 1);
+}
+
+#[test]
 fn requests_to_a_departed_member_stop_after_grace() {
     let mut b = group(&[1, 2]).remove(1);
     b.arrive(1, data(text(2, "1"), 1, 3, true));
