@@ -26,7 +26,6 @@ const IN_VIRTUAL_TIME: &[Entry] = &[
 const WITH_PROCESSES: &[Entry] = &[
     (Tcp, BulkTopic, &[Rpc, Publish]),
     (Tcp, RawFlood, &[Publish]),
-    (Tcp, FrozenMember, &[StoreWrite]),
     (Tcp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
     (Udp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
 ];
