@@ -21,7 +21,7 @@ impl Started {
     fn serve(&self, builder: ChannelBuilder, limit: usize) -> ChannelBuilder {
         let started = self.clone();
         let builder = builder.serve(JOB.limit(limit), move |_, (number, millis, _)| {
-            started.0.lock().unwrap().push(number);
+            started.0.lock().expect("not poisoned").push(number);
             async move {
                 sleep(ms(millis)).await;
                 Ok(())
@@ -38,7 +38,7 @@ impl Started {
     }
 
     fn numbers(&self) -> Vec<u64> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().expect("not poisoned").clone()
     }
 }
 

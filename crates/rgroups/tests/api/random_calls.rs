@@ -100,7 +100,7 @@ async fn run(net: TestNet, seed: u64) -> Run {
         let mut builder = host.builder_with(network.preset_for_store()).serve(
             method,
             move |_, (index, millis, _)| {
-                starts.lock().unwrap().push((index, Instant::now()));
+                starts.lock().expect("not poisoned").push((index, Instant::now()));
                 async move {
                     sleep(ms(millis)).await;
                     Ok(())
@@ -133,7 +133,7 @@ async fn run(net: TestNet, seed: u64) -> Run {
     assert_eq!(members[2].shutdown(secs(60)).await, Ok(()));
     let outcomes = calls.await.into_iter().map(Result::unwrap).collect();
     net.check_at_rest().await;
-    let starts = starts.lock().unwrap().clone();
+    let starts = starts.lock().expect("not poisoned").clone();
     Run { plans, outcomes, starts, is_in_order, has_outage }
 }
 
