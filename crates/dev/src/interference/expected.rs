@@ -26,8 +26,8 @@ const IN_VIRTUAL_TIME: &[Entry] = &[
 const WITH_PROCESSES: &[Entry] = &[
     (Tcp, BulkTopic, &[Rpc, Publish]),
     (Tcp, RawFlood, &[Publish]),
-    (Tcp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
-    (Udp, FanOut, &[Lock, StoreWrite, Rpc, Publish, Membership]),
+    (Tcp, FanOut, &[StoreWrite, Rpc, Publish]),
+    (Udp, FanOut, &[StoreWrite, Rpc, Publish]),
 ];
 
 /// Returns the victims that fail in virtual time.
