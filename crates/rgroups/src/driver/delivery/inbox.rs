@@ -92,6 +92,8 @@ pub(crate) struct Inbox {
     is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
     buffered: [AtomicU64; 2],
+    /// The number and the weight of the messages that [still count as queued](super::Queued).
+    pub(super) requeued: [AtomicU64; 2],
     /// The number of messages that the reader has consumed and not reported yet.
     unreported: AtomicU64,
 }
@@ -142,6 +144,7 @@ impl Inbox {
             concurrent_send: Default::default(),
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
+            requeued: Default::default(),
             unreported: 0.into(),
         })
     }
@@ -555,8 +558,14 @@ impl Inbox {
         let mut state = self.lock();
         let (messages, bytes) = self.unread_in_queue(&mut state);
         (
-            messages + state.requests + self.buffered[0].load(Relaxed),
-            bytes + state.request_bytes + self.buffered[1].load(Relaxed),
+            messages
+                + state.requests
+                + self.buffered[0].load(Relaxed)
+                + self.requeued[0].load(Relaxed),
+            bytes
+                + state.request_bytes
+                + self.buffered[1].load(Relaxed)
+                + self.requeued[1].load(Relaxed),
         )
     }
 

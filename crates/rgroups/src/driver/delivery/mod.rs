@@ -28,6 +28,7 @@ pub(crate) use item::{Item, SnapshotRequest};
 pub(crate) use limits::InboxLimits;
 pub(crate) use reader::{Delivery, Reader};
 pub(crate) use reader_drain::ReaderDrain;
+pub(crate) use receipt::Queued;
 pub use receipt::Receipt;
 pub(crate) use router::Router;
 pub(crate) use routes::Routes;

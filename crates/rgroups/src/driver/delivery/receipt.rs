@@ -5,6 +5,7 @@ use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
 use rgroups_core::{Consumed, Disposition};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// One reader's claim on messages of one source.
 #[derive(Debug)]
@@ -87,6 +88,14 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// Counts the message as queued until the result is dropped.
+    pub(crate) fn count_as_queued(&self) -> Queued {
+        let weight = self.claims.iter().map(|claim| claim.weight).sum();
+        self.inbox.requeued[0].fetch_add(1, Relaxed);
+        self.inbox.requeued[1].fetch_add(weight, Relaxed);
+        Queued { inbox: Arc::clone(&self.inbox), weight }
+    }
+
     /// Reports that the application has processed the messages.
     pub fn ack(mut self) {
         self.inbox.release(&mut self.claims, Caller::OnlyQueues);
@@ -97,5 +106,19 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         self.claims.iter_mut().for_each(|claim| claim.degrade(Disposition::Failed));
         self.inbox.release(&mut self.claims, Caller::OnlyQueues);
+    }
+}
+
+/// A message that has left its inbox, but that the application has not seen yet.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    inbox: Arc<Inbox>,
+    weight: u64,
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.inbox.requeued[0].fetch_sub(1, Relaxed);
+        self.inbox.requeued[1].fetch_sub(self.weight, Relaxed);
     }
 }

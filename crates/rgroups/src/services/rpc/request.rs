@@ -18,7 +18,7 @@ use super::queue::Deadline;
 use super::scheduler::{Demand, Refusal, Slots};
 use super::service::{Handler, error};
 use crate::driver::command_queue::{self, Request};
-use crate::driver::delivery::{Delivery, Item};
+use crate::driver::delivery::{Delivery, Item, Queued};
 use crate::driver::runtime::Task;
 use crate::driver::work::Job;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
@@ -112,6 +112,8 @@ impl Incoming {
 /// A request that waits for the scheduler's decision.
 #[derive(Debug)]
 pub(super) struct Accepted {
+    /// `None` once the request has been started.
+    queued: Option<Queued>,
     incoming: Incoming,
     responder: Responder,
 }
@@ -122,6 +124,7 @@ impl Accepted {
         if incoming.request.is_none() {
             shared.routes.one_way_calls.fetch_add(1, Ordering::Relaxed);
         }
+        let queued = Some(receipt.count_as_queued());
         let responder = Responder {
             _job: shared.work.begin_request(),
             dispatcher,
@@ -131,7 +134,7 @@ impl Accepted {
             slots: None,
             channel: None,
         };
-        Self { incoming, responder }
+        Self { queued, incoming, responder }
     }
 
     pub(super) fn refuse(mut self, refusal: Refusal) {
@@ -147,6 +150,7 @@ impl Accepted {
 
     /// Runs the handler in a task, which with `inline` starts on this thread.
     pub(super) fn start(mut self, slots: Slots, inline: bool) {
+        self.queued = None;
         self.responder.slots = Some(slots);
         let executor = Arc::clone(&self.responder.dispatcher.executor);
         let shared = &executor.shared;
@@ -156,7 +160,7 @@ impl Accepted {
             return self.refuse(Refusal::ShuttingDown);
         };
         let task: Task = Box::pin(async move {
-            let Self { incoming, mut responder } = self;
+            let Self { incoming, mut responder, .. } = self;
             responder.answer = Some(run(channel, incoming, &mut responder).await);
             responder.respond(command_queue::Caller::MayRunTurn);
         });
