@@ -9,7 +9,7 @@
 //! with one result per member, and every result must be accurate:
 //!
 //! - A member that responded has executed the request.
-//! - A request that is reported as not sent was not executed.
+//! - A request that is reported as not sent, or as expired, was not executed.
 //! - No request is executed twice.
 //! - No timeout is reported before the deadline.
 //! - Only the killed member is reported as having left.
@@ -162,6 +162,14 @@ impl Observations {
                 // Any member may time out on a busy machine, but not before the deadline.
                 Err(CallError::Rpc(RpcError::Timeout { sent: true, .. })) if took >= DEADLINE => {
                     "timeout"
+                }
+                // The refusal of an expired request can arrive before the caller's timer fires. The
+                // request carries its timeout in whole milliseconds.
+                Err(CallError::Rpc(RpcError::Overloaded(_)))
+                    if took + Duration::from_millis(1) >= DEADLINE =>
+                {
+                    self.unsent.entry(member).or_default().push(n);
+                    "expired"
                 }
                 Err(CallError::Rpc(RpcError::Left(_))) if name == "KILLED" => "left",
                 Err(other) => {

@@ -382,11 +382,22 @@ fn response_to_cancelled_rpc_counts_as_late() {
     let mut c = cluster(2);
     let op = call_one(&mut c, 0, 1);
     c.cancel(0, op);
-    c.step();
-    assert_eq!(c.refusal(0, op), Some(&SendRefusal::Withdrawn));
+    // The response crosses the cancellation.
     answer(&mut c, 1, done(b"v"));
+    assert_eq!(c.refusal(0, op), Some(&SendRefusal::Withdrawn));
     assert_eq!(c.gauge(0, "RPC", "answers_late"), 1);
     assert_eq!(c.gauge(0, "RPC", "calls_pending"), 0);
+}
+
+#[test]
+fn target_does_not_respond_to_a_cancelled_rpc() {
+    let mut c = cluster(2);
+    let op = call_one(&mut c, 0, 1);
+    c.cancel(0, op);
+    c.step();
+    assert_eq!(c.gauge(1, "RPC", "requests_abandoned"), 1);
+    answer(&mut c, 1, done(b"v"));
+    assert_eq!(c.gauge(0, "RPC", "answers_late"), 0);
 }
 
 #[test]

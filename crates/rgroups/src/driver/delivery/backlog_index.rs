@@ -82,7 +82,8 @@ impl BacklogIndex {
     }
 }
 
-#[cfg(all(test, feature = "testing"))]
+#[cfg(feature = "testing")]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::TestNet;

@@ -152,11 +152,12 @@ fn member_that_returns_stops_requesting_abandoned_messages() {
         g[0].send(wire::Message::unicast(receiver, Body::bytes(&b"x"[..])), None);
     }
     exchange(&mut g, |_, _, m| seqno_of(m) == Some(2));
+    assert_eq!(gauge(&g[1], "missing_messages"), 1);
     g[0].install(Arc::new(View::new(2, sender, [sender].to_vec())));
     g[0].install(both(3));
     traffic(&mut g, ROUND * 4);
     assert_eq!(traffic(&mut g, ROUND * 10), 0);
-    assert_eq!(g[1].delivered().len(), 1);
+    assert_eq!(gauge(&g[1], "num_receive_connections"), 0);
 }
 
 #[test]
