@@ -126,13 +126,18 @@ pub(crate) struct TestStack {
 impl TestStack {
     /// Starts member `id(me)` of cluster "test" with these layers, bottom first.
     pub(crate) fn new(me: u64, layers: Vec<Box<dyn Protocol>>) -> Self {
+        Self::with_uuid(me, id(me), layers)
+    }
+
+    /// Starts member `local` of cluster "test" with these layers, bottom first.
+    pub(crate) fn with_uuid(me: u64, local: Uuid, layers: Vec<Box<dyn Protocol>>) -> Self {
         let (below, above) = (Arc::default(), Arc::default());
         let mut all: Vec<Box<dyn Protocol>> =
             [Box::new(StubTransport) as Box<dyn Protocol>, Box::new(Probe(Arc::clone(&below)))]
                 .into();
         all.extend(layers);
         all.push(Box::new(Probe(Arc::clone(&above))));
-        Self::start(me, id(me), all, below, above)
+        Self::start(me, local, all, below, above)
     }
 
     /// Starts member `local` without an upper probe, so that the last of `layers` is the top layer.

@@ -140,11 +140,8 @@ fn member_that_returns_stops_requesting_abandoned_messages() {
     let mut g: Vec<TestStack> = Vec::new();
     for (number, member) in [(1, sender), (2, receiver)] {
         let layer = ReliableUnicast::new(Unicast3Config::default());
-        let mut stack = TestStack::without_top_probe(
-            number,
-            member,
-            [Box::new(layer) as Box<dyn Protocol>].into(),
-        );
+        let mut stack =
+            TestStack::with_uuid(number, member, [Box::new(layer) as Box<dyn Protocol>].into());
         stack.install(both(1));
         g.push(stack);
     }
@@ -157,7 +154,7 @@ fn member_that_returns_stops_requesting_abandoned_messages() {
     g[0].install(both(3));
     traffic(&mut g, ROUND * 4);
     assert_eq!(traffic(&mut g, ROUND * 10), 0);
-    assert_eq!(gauge(&g[1], "num_receive_connections"), 0);
+    assert_eq!(g[1].delivered().len(), 1);
 }
 
 #[test]
