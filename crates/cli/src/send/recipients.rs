@@ -109,7 +109,9 @@ impl Recipients {
     pub(super) fn record_outcome(&mut self, outcome: &SyncOutcome, covers: Option<u64>) {
         for (members, response) in [
             (&outcome.acknowledged, Response::Acknowledged(covers)),
-            (&outcome.failed, Response::Failed),
+            // A separation shows in the views.
+            (&outcome.failed_own, Response::Failed),
+            (&outcome.failed_earlier, Response::Failed),
             (&outcome.not_subscribed, Response::NotSubscribed),
         ] {
             members.iter().for_each(|member| self.record_response(*member, response));

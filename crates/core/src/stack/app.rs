@@ -1,5 +1,6 @@
 //! The upper boundary of a stack: commands from the application, and events for it.
 
+use crate::types::incident::{Cause, Incident, Incidents};
 use crate::types::send::SendRequest;
 use crate::{
     AnyValue, Consumed, MessageBatch, Notice, OpId, Operation, SendRefusal, ServiceRequest,
@@ -311,10 +312,12 @@ pub enum AppEvent {
         count: u64,
     },
     /// A reliable message was dropped by a layer, purged by its sender or lost with a sequencer, and
-    /// is not retransmitted.
+    /// is not retransmitted. Emitted in the place of that message.
     Dropped {
         /// Its sender.
         from: Uuid,
+        /// Its route. `None` if it may have had any.
+        route: Option<crate::wire::route::Route>,
     },
     /// This member founds a new group. Emitted before its first view.
     Founded {
@@ -434,7 +437,8 @@ pub struct SyncOutcome {
     pub acknowledged: Vec<Uuid>,
     /// The members that left the view during the wait.
     pub left: Vec<Uuid>,
-    /// Members that dropped, or failed to process, the message or an earlier one that it covers.
+    /// Members that dropped, or failed to process, the message itself. For a flush, members that may
+    /// lack messages of a sender that was removed during it. [`SyncOutcome::observe`] adds others.
     pub failed: Vec<Uuid>,
     /// Members that discarded the message because they have chosen not to receive.
     pub not_subscribed: Vec<Uuid>,
@@ -446,6 +450,66 @@ pub struct SyncOutcome {
     pub missing: Vec<Uuid>,
     /// The reason why the wait ended.
     pub end: SyncEnd,
+    /// The incidents that concern earlier messages, whether or not another outcome has had them.
+    pub incidents: Incidents,
+    /// The incidents that need no report, because the lists show them or they are harmless.
+    pub accounted: Incidents,
+}
+
+/// Why the members in [`SyncOutcome::failed`] are listed there. A member can have several reasons.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailureCauses {
+    /// They failed the message itself.
+    pub own: Vec<Uuid>,
+    /// They failed an earlier message.
+    pub earlier: Vec<Uuid>,
+    /// They may have missed earlier messages during a separation.
+    pub separated: Vec<Uuid>,
+}
+
+impl SyncOutcome {
+    /// Lists the members of the incidents that are not in `cursor` as failed or left. If the wait is
+    /// complete, adds the incidents to `cursor`.
+    pub fn observe(&mut self, cursor: &mut Incidents) -> FailureCauses {
+        let mut causes = FailureCauses { own: self.failed.clone(), ..FailureCauses::default() };
+        let incidents = self.incidents.clone();
+        if !cursor.has_all(&incidents) {
+            // Failures and separations precede departures.
+            for incident in incidents.iter().filter(|incident| !cursor.has(incident)) {
+                self.list(incident, &mut causes);
+            }
+        }
+        if self.end == SyncEnd::Complete {
+            let mut seen = incidents;
+            seen.add(&self.accounted);
+            cursor.add(&seen);
+        }
+        causes
+    }
+
+    fn list(&mut self, incident: &Incident, causes: &mut FailureCauses) {
+        let member = incident.member;
+        let cause = match incident.cause {
+            _ if self.missing.contains(&member) => return,
+            Cause::Failed => &mut causes.earlier,
+            Cause::Separated => &mut causes.separated,
+            Cause::Left | Cause::LeftUnread => {
+                let lists = [&self.acknowledged, &self.not_subscribed, &self.failed, &self.left];
+                if !lists.iter().any(|list| list.contains(&member)) {
+                    self.left.push(member);
+                }
+                return;
+            }
+        };
+        cause.push(member);
+        let Self { acknowledged, by_stability, not_subscribed, left, failed, .. } = self;
+        for list in [acknowledged, by_stability, not_subscribed, left] {
+            list.retain(|listed| *listed != member);
+        }
+        if !failed.contains(&member) {
+            failed.push(member);
+        }
+    }
 }
 
 /// The reason why a wait for acknowledgements ended.

@@ -9,9 +9,9 @@ use crate::stack::{Inner, Loopback, Work};
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::token::Owner;
 use crate::{
-    AckEvent, AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group,
-    GroupChange, Mark, Message, MessageRun, Mutant, OpResult, Operation, Protocol, Query, Receipt,
-    Reply, Rng, SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
+    AnyValue, AppEvent, Batch, Consumed, Dir, Disposition, DropReason, Event, Group, GroupChange,
+    Mark, Message, MessageRun, Mutant, OpResult, Operation, Protocol, Query, Receipt, Reply, Rng,
+    SendRefusal, SendToken, ServiceRequest, Time, TimerKey, Trace, Uuid, wire,
 };
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -327,6 +327,9 @@ impl Cx<'_> {
 
     /// Drops the incoming messages for which `keep` returns `false`, and returns their credit. A
     /// synchronous send that covers a dropped message reports this member as failed.
+    ///
+    /// A dropped message that will not be retransmitted stays in the batch as a
+    /// [tombstone](Message::is_tombstone). `keep` is not called for tombstones.
     pub fn retain(
         &mut self,
         batch: &mut Batch,
@@ -334,32 +337,25 @@ impl Cx<'_> {
     ) {
         let src = batch.src;
         batch.retain(|message| {
-            let kept = keep(message, self);
-            if !kept {
-                self.drop_received(src, message);
-            }
-            kept
+            message.is_tombstone || keep(message, self) || self.drop_received(src, message)
         });
     }
 
-    /// Returns the credit of a received message that this layer drops, and makes the synchronous
-    /// sends that cover it fail.
-    pub(crate) fn drop_received(&mut self, from: Uuid, m: &Message) {
-        self.mark_dropped(from, m.receipt);
-        if m.has(wire::Flags::NO_RELIABILITY) {
-            return;
-        }
+    /// Drops a received message. Returns true if it has become a tombstone, which must be passed up.
+    #[cold]
+    pub(crate) fn drop_received(&mut self, from: Uuid, m: &mut Message) -> bool {
         // A message that is dropped below the reliable layers is retransmitted.
         let multicast = m.is_multicast();
-        if self.ask_below(|reply| Query::DeliveredUpTo { of: from, multicast, reply }).is_none() {
-            return;
+        let is_lost = !m.has(wire::Flags::NO_RELIABILITY)
+            && self
+                .ask_below(|reply| Query::DeliveredUpTo { of: from, multicast, reply })
+                .is_some();
+        if is_lost {
+            super::tombstone::make(from, m);
+        } else {
+            self.mark_dropped(from, m.receipt);
         }
-        self.notify_app(AppEvent::Dropped { from });
-        // The receipt informs RSVP only if the message has passed it.
-        if m.receipt.segment_id == 0 {
-            let message = Box::new(m.wire.clone());
-            self.raise(Dir::Up, AckEvent::Dropped { from, message, ordered: m.ordered.clone() });
-        }
+        is_lost
     }
 
     /// Returns the credit of a received message that the application will not see.

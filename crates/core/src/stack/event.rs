@@ -2,11 +2,9 @@
 //! For read-only requests, see [`Query`](crate::Query).
 
 use crate::stack::app::{AnswerState, FetchState, TakeState};
-use crate::types::message::Ordered;
 use crate::types::suspensions::Suspension;
-use crate::wire::{self, PingData};
+use crate::wire::PingData;
 use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewChange, ViewId, Withdrawal};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -235,9 +233,6 @@ pub enum AckEvent {
     /// Down, from the admission layer, repeatedly before a leave: asks the given member (`None`:
     /// every member) to confirm the messages sent to it before the first such event.
     Confirm(Option<Uuid>),
-    /// Down, from the admission layer: the application cancelled this operation after it had
-    /// completed, and so has not seen its outcome.
-    OutcomeDiscarded(OpId),
     /// Down, from RSVP or flow control: an acknowledgement of a synchronous send, or credit, is
     /// overdue from these members. The reliable layers remind them of messages that they may have
     /// missed.
@@ -253,16 +248,6 @@ pub enum AckEvent {
     },
     /// Up, from total order: this member has missed this author's multicast with this seqno.
     MissedOrdered(Uuid, i64),
-    /// Up, from a layer above the reliable layers: it has dropped a reliable message, which will
-    /// not be retransmitted.
-    Dropped {
-        /// Its sender.
-        from: Uuid,
-        /// The message without its payload.
-        message: Box<wire::Message>,
-        /// Its position in total order.
-        ordered: Option<Box<Ordered>>,
-    },
     /// Up, from reliable multicast: GMS must send a
     /// [receipt request](crate::types::message::receipt_request_header) to this member (`None`: all).
     ReceiptRequestDue(Option<Uuid>),

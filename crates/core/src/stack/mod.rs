@@ -27,6 +27,7 @@ mod stall_clock;
 #[cfg(test)]
 mod tests;
 pub mod timers;
+pub(crate) mod tombstone;
 pub mod trace;
 pub(crate) mod wire_ids;
 

@@ -73,7 +73,7 @@ pub(super) fn run(
     RunFlow::Pass
 }
 
-/// Emits the messages of a run individually, without those that the layer dropped.
+/// Emits the messages of a run individually, with tombstones for those that the layer dropped.
 #[cold]
 fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>) {
     let whole = MessageRun { payloads: core::mem::take(&mut run.payloads), ..*run };
@@ -82,11 +82,11 @@ fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>)
     for (index, mut m) in whole.into_messages().enumerate() {
         if let Some(change) = changes.next_if(|c| c.index == index) {
             m.receipt = run.account.receipt_for(change.original_len);
-            if change.flow == Flow::Stop {
-                match dir {
-                    Dir::Down => cx.mark_dropped(run.src, m.receipt),
-                    Dir::Up => cx.drop_received(run.src, &m),
-                }
+            if change.flow == Flow::Stop && dir == Dir::Down {
+                cx.mark_dropped(run.src, m.receipt);
+                continue;
+            }
+            if change.flow == Flow::Stop && !cx.drop_received(run.src, &mut m) {
                 continue;
             }
         }

@@ -9,7 +9,7 @@
 //! batch.
 
 use super::routes::Hop;
-use super::{Inner, Stack, payloads};
+use super::{Inner, Stack, payloads, tombstone};
 use crate::stack::net::NetEvent;
 use crate::types::message_run;
 use crate::wire::ProtId;
@@ -160,6 +160,14 @@ impl Stack {
         self.queue_emissions();
     }
 
+    /// Runs `f` above the highest layer, then queues what it emitted.
+    #[cold]
+    fn enter_top(&mut self, now: Time, f: impl FnOnce(&mut Cx<'_>)) {
+        let me = self.layers.len();
+        f(&mut Cx { now, me, below: &self.layers, above: &[], inner: &mut self.inner });
+        self.queue_emissions();
+    }
+
     /// Schedules a layer's emissions to be processed next, in order.
     fn queue_emissions(&mut self) {
         while let Some(work) = self.inner.out.pop() {
@@ -230,6 +238,9 @@ impl Stack {
         }
         if batch.is_empty() {
             return self.inner.spare_lists.recycle(batch.take_all());
+        }
+        if batch.messages().iter().any(|m| m.is_tombstone) {
+            return self.enter_top(now, |cx| tombstone::deliver(&mut batch, cx));
         }
         self.inner.app.push_back(AppEvent::Deliver(MessageBatch::List(MessageList {
             from: batch.src,

@@ -45,6 +45,8 @@ pub(crate) struct Cluster {
     pub(crate) delivered: Vec<Vec<(Uuid, Bytes)>>,
     /// The completed operations of each member.
     pub(crate) resolved: Vec<Vec<(OpId, OpResult)>>,
+    /// The incidents that each member's outcomes have reported.
+    cursors: Vec<crate::types::incident::Incidents>,
     /// The RPC requests that each member's application has received.
     pub(crate) requested: Vec<Vec<Requested>>,
     /// The blocked sends of each member, with the members whose credit was exhausted.
@@ -120,6 +122,7 @@ impl Cluster {
             unread: (0..n).map(|_| Vec::new()).collect(),
             delivered: (0..n).map(|_| Vec::new()).collect(),
             resolved: (0..n).map(|_| Vec::new()).collect(),
+            cursors: (0..n).map(|_| Default::default()).collect(),
             requested: (0..n).map(|_| Vec::new()).collect(),
             blocked: (0..n).map(|_| Vec::new()).collect(),
             traces: (0..n).map(|_| Vec::new()).collect(),
@@ -228,7 +231,12 @@ impl Cluster {
                         self.unread[i].push(d);
                     }
                 }
-                AppEvent::Resolved { op, result } => self.resolved[i].push((op, result)),
+                AppEvent::Resolved { op, mut result } => {
+                    if let OpResult::Synced(outcome) = &mut result {
+                        outcome.observe(&mut self.cursors[i]);
+                    }
+                    self.resolved[i].push((op, result));
+                }
                 AppEvent::Notice(notice) => self.requested[i].extend(notice.body.take()),
                 AppEvent::Blocked { op, by, .. } => self.blocked[i].push((op, by)),
                 _ => {}

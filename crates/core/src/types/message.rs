@@ -33,6 +33,9 @@ pub struct Message {
     pub ordered: Option<Box<Ordered>>,
     /// Going down: how the transport schedules the message on a congested path.
     pub priority: Priority,
+    /// Going up: a lower layer has dropped the message, and this one only keeps its position. It has
+    /// no content, and layers should pass it on unchanged.
+    pub is_tombstone: bool,
 }
 
 /// How the transport schedules a message on a congested path.
@@ -87,7 +90,8 @@ impl Message {
 
 impl Clone for Message {
     fn clone(&self) -> Self {
-        Self { serial: self.serial, priority: self.priority, ..self.wire.clone().into() }
+        let Self { serial, priority, is_tombstone, .. } = *self;
+        Self { serial, priority, is_tombstone, ..self.wire.clone().into() }
     }
 }
 

@@ -11,6 +11,7 @@ pub mod extension;
 pub(crate) mod fair_share;
 pub mod foreign_traffic;
 pub mod group;
+pub mod incident;
 pub mod message;
 pub mod message_batch;
 pub mod message_run;

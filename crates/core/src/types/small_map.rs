@@ -76,6 +76,14 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
+    /// Returns the lowest key that is at least `from`.
+    pub fn next_key(&self, from: &K) -> Option<&K> {
+        match &self.first {
+            Some((first, _)) => Some(first).filter(|first| *first >= from),
+            None => self.rest.range(from..).next().map(|(key, _)| key),
+        }
+    }
+
     /// Removes the entries whose key `keep` rejects.
     pub fn retain(&mut self, keep: impl Fn(&K) -> bool) {
         self.first.take_if(|(key, _)| !keep(key));

@@ -20,7 +20,7 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use rgroups::rpc::Method;
 use rgroups::topic::{Item, Subscription, Topic};
-use rgroups::{Channel, ChannelBuilder, Config, Map};
+use rgroups::{AckOptions, Channel, ChannelBuilder, Config, Map};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
@@ -114,7 +114,9 @@ impl Shop {
             let _ = self.prices.get(&product).await;
         }
         self.cache().remove(&product);
-        self.invalidations.publish_and_wait(&product).await?.require_survivors()?;
+        // An instance that has missed earlier invalidations gets a gap, and clears its cache.
+        let options = AckOptions::default().ignore_earlier();
+        self.invalidations.publish_and_wait_with(&product, options).await?.require_survivors()?;
         Ok(written.map(drop)?)
     }
 

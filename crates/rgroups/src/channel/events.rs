@@ -116,10 +116,9 @@ impl Events {
 
     /// Reports that the application failed to process the messages that the last call returned.
     ///
-    /// The sender's next synchronous send at [`SyncLevel::OnDeliver`](crate::SyncLevel) that covers
-    /// the message, and each member's next flush, list this member in
-    /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). The message's credit is returned as
-    /// usual.
+    /// The synchronous sends and flushes that [cover](crate::SyncOutcome#earlier-messages) the message
+    /// list this member in [`SyncOutcome::failed`](crate::SyncOutcome::failed). The message's credit
+    /// is returned as usual.
     pub fn fail(&mut self) {
         self.reader.fail();
     }
@@ -241,6 +240,7 @@ mod tests {
                 Default::default(),
             ),
             routes: Routes::default(),
+            reported_incidents: crate::channel::cursor::ReportedIncidents::default(),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
             inbox_limits: InboxLimits { exempt: 1000, credit_per_sender: 0, report_threshold },
             stuck_reader_timeout: None,

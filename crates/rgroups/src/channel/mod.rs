@@ -3,6 +3,7 @@
 #[cfg(feature = "unstable")]
 mod admin;
 mod builder;
+pub(crate) mod cursor;
 pub(crate) mod events;
 mod evict;
 #[cfg(feature = "unstable")]
@@ -28,7 +29,9 @@ pub use views::{RoleViews, Views};
 use crate::driver::shared::Shared;
 use crate::types::stats::{Gauges, SendWindow, Stats};
 use crate::{Address, Config, SendError, View};
+use cursor::Cursor;
 use rgroups_core::node::QueueId;
+use rgroups_core::wire::route::RAW;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,12 +39,15 @@ use std::time::Duration;
 /// A handle to one member of a cluster (JGroups `JChannel`).
 ///
 /// Clones refer to the same member. The methods can be called from any thread and on any executor.
+/// Each clone [reports failures](SyncOutcome#earlier-messages) by itself.
 ///
 /// When the last handle, subscription and the [`Events`](crate::Events) are dropped, the member leaves in the
 /// background. Use [`Channel::close`] to wait for the leave.
 #[derive(Clone)]
 pub struct Channel {
     owner: Arc<Owner>,
+    /// The cursor of raw messages and of flushes.
+    cursor: Cursor,
 }
 
 /// Shared by all handles and `Events`. Dropping it makes the member leave.
@@ -70,7 +76,13 @@ impl Channel {
     }
 
     pub(crate) fn new(owner: Arc<Owner>) -> Self {
-        Self { owner }
+        let cursor = owner.shared.reported_incidents.cursor(&RAW);
+        Self { owner, cursor }
+    }
+
+    /// Returns a handle for a type that confirms no raw messages. It is cheaper than a clone.
+    pub(crate) fn clone_without_cursor(&self) -> Self {
+        Self { owner: Arc::clone(&self.owner), cursor: Cursor::default() }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

@@ -1,6 +1,7 @@
 //! Sending under flow control.
 
-use super::{Channel, SyncOutcome};
+use super::Channel;
+use super::cursor::Cursor;
 use crate::driver::command_queue::{Attempt, Charge, Effort, Path, Verdict};
 use crate::types::error::{SendError, TrySendError, refusal};
 use crate::{Address, Message, coop};
@@ -58,14 +59,29 @@ impl Channel {
     /// The send is atomic. If the future is dropped, the message is either not sent or, if it had
     /// just been admitted, sent in full. It is never sent partially or twice.
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
-        let mut result = Ok(());
+        self.cursor.note_send();
         if !message.plain_payload_mut().is_some_and(|payload| self.send_plain(&RAW, payload)) {
             let message = coop::charge_error(self.prepare(message)).await?;
-            result = self.send_wire(message, &RAW, None).await;
+            return self.send_flagged(message, &RAW, &self.cursor).await;
         }
         // Yielding first could reorder the concurrent sends of one task.
         coop::consume_budget().await;
-        result
+        Ok(())
+    }
+
+    /// Sends a message with the application's flags. With [`Flags::RSVP`], it is a confirmation.
+    pub(crate) async fn send_flagged(
+        &self,
+        message: wire::Message,
+        route: &Route,
+        cursor: &Cursor,
+    ) -> Result<(), SendError> {
+        let result = self.submit(message, route, None).await;
+        coop::consume_budget().await;
+        match result? {
+            OpResult::Sent => Ok(()),
+            result => self.outcome(result, route, cursor)?.require_all().map(drop),
+        }
     }
 
     /// Multicasts and takes `payload` if flow control admits it at once.
@@ -90,13 +106,24 @@ impl Channel {
         message.into_sent()
     }
 
-    /// Sends a message on `route`, waiting for flow control until `deadline` at most.
+    /// Sends a message without [`Flags::RSVP`] on `route`, waiting for flow control until `deadline` at
+    /// most.
     pub(crate) async fn send_wire(
+        &self,
+        message: wire::Message,
+        route: &Route,
+        deadline: Option<Time>,
+    ) -> Result<(), SendError> {
+        self.submit(message, route, deadline).await.map(drop)
+    }
+
+    /// Like [`Channel::send_wire`], for any message. Returns `Sent` or `Synced`.
+    async fn submit(
         &self,
         mut message: wire::Message,
         route: &Route,
         deadline: Option<Time>,
-    ) -> Result<(), SendError> {
+    ) -> Result<OpResult, SendError> {
         let commands = &self.shared().commands;
         let charge @ (queue, cost) = self.check_destination(&message)?;
         // Without an operation, the stack cannot report acknowledgements, or refuse a large message.
@@ -107,7 +134,7 @@ impl Channel {
         loop {
             if is_one_way {
                 match commands.attempt(charge, message, route, effort) {
-                    Attempt::Admitted => return Ok(()),
+                    Attempt::Admitted => return Ok(OpResult::Sent),
                     Attempt::Closed => return Err(SendError::Closed),
                     Attempt::Blocked(unsent, _) => message = unsent,
                 }
@@ -129,11 +156,8 @@ impl Channel {
                 commands.call(op, Command::Send(send), deadline, Some(charge), Some(path)).await;
             wait.complete();
             match result {
-                OpResult::Sent => return Ok(()),
+                OpResult::Sent | OpResult::Synced(_) => return Ok(result),
                 OpResult::Refused(reason) => return Err(refusal(reason)),
-                OpResult::Synced(outcome) => {
-                    return SyncOutcome::from_core(outcome).require_all().map(drop);
-                }
                 OpResult::Service(verdict) => match verdict.take() {
                     Some(Verdict::UseReserve) => effort = Effort::Reserve,
                     Some(Verdict::Deadlock(cycle)) => return Err(SendError::Deadlock { cycle }),
@@ -169,6 +193,7 @@ impl Channel {
     /// Returns [`TrySendError::NoCredits`], with the message and the limiting member, if the send
     /// would have to wait. Returns [`TrySendError::Other`] if the message is refused.
     pub fn try_send(&self, message: Message) -> Result<(), TrySendError> {
+        self.cursor.note_send();
         self.try_send_wire(self.prepare(message.clone())?, &RAW, |blocked_on| {
             TrySendError::NoCredits { blocked_on, message: Box::new(message) }
         })

@@ -1,6 +1,7 @@
 //! Synchronous sends and flushes, which wait for acknowledgements (RSVP).
 
 use super::Channel;
+use super::cursor::Cursor;
 use super::send::{charge_of, dest_of};
 use crate::Flags;
 use crate::coop;
@@ -10,7 +11,8 @@ use crate::{Address, Message};
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
-use rgroups_core::stack::app::SyncEnd as CoreEnd;
+use rgroups_core::stack::app::{FailureCauses, SyncEnd as CoreEnd};
+use rgroups_core::types::incident::Incidents;
 use rgroups_core::types::message::receipt_request_header;
 use rgroups_core::types::send;
 use rgroups_core::wire::route::{RAW, Route};
@@ -37,6 +39,11 @@ pub struct AckOptions {
     /// The send fails with [`SendError::InvalidReceivers`] if the list is empty or the message is a
     /// unicast.
     pub to: Option<Vec<Address>>,
+    /// Whether the outcome reports on [earlier messages](SyncOutcome#earlier-messages). Default: `true`.
+    ///
+    /// If `false`, it describes only this message, and the handle's cursor does not move. This suits
+    /// independent messages, such as one per request of a web server.
+    pub reports_earlier: bool,
 }
 
 impl AckOptions {
@@ -61,6 +68,13 @@ impl AckOptions {
         self
     }
 
+    /// Clears [`reports_earlier`](Self::reports_earlier).
+    #[must_use]
+    pub fn ignore_earlier(mut self) -> Self {
+        self.reports_earlier = false;
+        self
+    }
+
     fn check_receivers(&self, message: &wire::Message) -> Result<(), SendError> {
         let reason = match &self.to {
             Some(_) if dest_of(message).is_some() => "does not apply to a unicast",
@@ -73,14 +87,36 @@ impl AckOptions {
 
 impl Default for AckOptions {
     fn default() -> Self {
-        Self { level: SyncLevel::OnDeliver, timeout: Some(Duration::from_secs(10)), to: None }
+        let timeout = Some(Duration::from_secs(10));
+        Self { level: SyncLevel::OnDeliver, timeout, to: None, reports_earlier: true }
     }
 }
 
-/// The result of [`Channel::send_and_wait`] or [`Channel::flush`].
+/// The result of a *confirmation*: [`Channel::send_and_wait`], [`Channel::flush`] or
+/// [`Topic::publish_and_wait`](crate::topic::Topic::publish_and_wait).
 ///
 /// Every member that was waited for is in exactly one of `acknowledged`, `not_subscribed`, `failed`,
 /// `left` and `missing`.
+///
+/// # Earlier messages
+///
+/// From [`SyncLevel::OnContiguous`] on, a confirmation covers this member's earlier messages on the
+/// same route and to the same destination, whichever handle sent them. A member that has failed one,
+/// or was separated from this member meanwhile, is listed in `failed`. One that has left without
+/// confirming them is listed in `left`.
+///
+/// Each [`Channel`] and [`Topic`](crate::topic::Topic) handle has a *cursor*, and reports such an
+/// event once. No handle takes the report of another, so **give each task that sends batches its own
+/// handle**. Flushes have a separate cursor in each `Channel` handle.
+///
+/// - Only a [complete](Self::is_complete) outcome that is returned moves the cursor. After a timeout or
+///   a cancellation, the next confirmation reports the event again.
+/// - A new handle starts with the events that no confirmation has reported yet.
+/// - A clone copies the cursor. It also skips the events that were reported by clones which were made
+///   since the original's last send, and have been dropped. A handle that is cloned for each request
+///   therefore does not report one event forever.
+///
+/// The design follows Linux's `errseq_t`, with which `fsync` reports a write error to each open file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncOutcome {
@@ -92,17 +128,24 @@ pub struct SyncOutcome {
     /// because a lower protocol confirmed that they received the message. These are JGroups members
     /// and, for [`Channel::confirm_delivery`] and a flush, rgroups members without RSVP.
     pub by_stability: Vec<Address>,
-    /// Members that left the view before they acknowledged. They may or may not have the message.
+    /// Members that left the view before they acknowledged the message, or an
+    /// [earlier one](Self#earlier-messages). They may or may not have it.
     pub left: Vec<Address>,
     /// Members that had not responded when the wait ended.
     pub missing: Vec<Address>,
-    /// Members that dropped or failed to process the message, or an earlier one whose failure no
-    /// outcome has reported yet: the reader panicked,
-    /// [`Events::fail`](crate::Events::fail) was called, or the reader was dropped with messages
-    /// unread. A flush also lists members that may lack messages of a sender that was removed
-    /// during it, or of a JGroups sequencer in a stack without STABLE.
-    /// Only at [`SyncLevel::OnDeliver`] and for a flush.
+    /// Members that dropped, missed or failed to process the message, or an
+    /// [earlier one](Self#earlier-messages). A message fails if its reader panics, calls
+    /// [`Events::fail`](crate::Events::fail), or is dropped before it has consumed the message. A flush
+    /// also lists members that may lack messages of a sender that was removed during it, or of a
+    /// JGroups sequencer in a stack without STABLE.
     pub failed: Vec<Address>,
+    /// The members in `failed` that failed or missed this very message. Empty for a flush.
+    pub failed_own: Vec<Address>,
+    /// The members in `failed` that failed or missed an earlier message.
+    pub failed_earlier: Vec<Address>,
+    /// The members in `failed` that may lack earlier messages, because a partition or an exclusion has
+    /// separated them from a sender. A member can be in several of these three lists.
+    pub separated: Vec<Address>,
     /// Members that had no reader for the message: no subscription to its topic, or no
     /// [`Events`](crate::Events) that returns raw messages. For a flush, members that have discarded
     /// multicasts since the previous flush, and read none. This is neither an acknowledgement nor a
@@ -113,7 +156,7 @@ pub struct SyncOutcome {
 }
 
 impl SyncOutcome {
-    pub(crate) fn from_core(o: app::SyncOutcome) -> Self {
+    fn from_core(o: app::SyncOutcome, causes: FailureCauses) -> Self {
         let addresses = |list: Vec<_>| list.into_iter().map(Address).collect();
         Self {
             acknowledged: addresses(o.acknowledged),
@@ -121,6 +164,9 @@ impl SyncOutcome {
             left: addresses(o.left),
             missing: addresses(o.missing),
             failed: addresses(o.failed),
+            failed_own: addresses(causes.own),
+            failed_earlier: addresses(causes.earlier),
+            separated: addresses(causes.separated),
             not_subscribed: addresses(o.not_subscribed),
             end: match o.end {
                 CoreEnd::Complete => SyncEnd::Complete,
@@ -202,7 +248,9 @@ impl Channel {
         sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
         let message = coop::charge_error(self.prepare(message)).await?;
-        self.send_synchronously(message, &RAW, sync).await
+        self.cursor.note_send();
+        let result = self.send_synchronously(message, &RAW, sync).await?;
+        self.outcome(result, &RAW, &self.cursor)
     }
 
     /// Waits until `to`, or every member if it is `None`, has the messages that this member has sent
@@ -241,26 +289,28 @@ impl Channel {
             let message = message.into_framed().with_header(ProtId::GMS, receipt_request_header());
             self.send_synchronously(message, &RAW, sync)
         };
-        let outcome = request().await?;
-        if to.is_none_or(|member| member.is_rgroups()) || outcome.by_stability.is_empty() {
-            return Ok(outcome);
+        let first = request().await?;
+        let is_inferred = matches!(&first, OpResult::Synced(o) if !o.by_stability.is_empty());
+        if to.is_none_or(|member| member.is_rgroups()) || !is_inferred {
+            return self.outcome(first, &RAW, &self.cursor);
         }
         // A JGroups member responds before its application sees the unicasts that arrived together with
         // the request. It processes a later request only after they have been consumed.
-        let mut second = request().await?;
+        let mut second = self.outcome(request().await?, &RAW, &self.cursor)?;
         if second.end == SyncEnd::NotSent {
             second.end = SyncEnd::TimedOut;
         }
         Ok(second)
     }
 
-    /// Sends `message` on `route`, and waits for its acknowledgements.
+    /// Sends `message` on `route`, and waits for its acknowledgements. The result is for
+    /// [`Channel::outcome`].
     pub(crate) async fn send_synchronously(
         &self,
         message: wire::Message,
         route: &Route,
         sync: AckOptions,
-    ) -> Result<SyncOutcome, SendError> {
+    ) -> Result<OpResult, SendError> {
         let checked = sync.check_receivers(&message).and_then(|()| self.shared().check_quorum());
         coop::charge_error(checked).await?;
         let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
@@ -279,17 +329,33 @@ impl Channel {
             deadline,
             sync: Some(send::AckOptions { level: sync.level, timeout: sync.timeout, to: subset }),
         };
-        match commands.call(op, Command::Send(send), deadline, Some((queue, cost)), path).await {
-            OpResult::Synced(o) => Ok(SyncOutcome::from_core(o)),
-            OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
-                acknowledged: Vec::new(),
-                left: Vec::new(),
-                missing: by.into_iter().map(Address).collect(),
-                by_stability: Vec::new(),
-                failed: Vec::new(),
-                not_subscribed: Vec::new(),
-                end: SyncEnd::NotSent,
-            }),
+        let charge = Some((queue, cost));
+        let mut result = commands.call(op, Command::Send(send), deadline, charge, path).await;
+        if let (OpResult::Synced(outcome), false) = (&mut result, sync.reports_earlier) {
+            outcome.incidents = Incidents::default();
+            outcome.accounted = Incidents::default();
+        }
+        Ok(result)
+    }
+
+    /// Converts the result of a confirmation on `route`, and moves `cursor`. The caller must return the
+    /// outcome without awaiting anything, or a cancellation would lose its report.
+    pub(crate) fn outcome(
+        &self,
+        result: OpResult,
+        route: &Route,
+        cursor: &Cursor,
+    ) -> Result<SyncOutcome, SendError> {
+        match result {
+            OpResult::Synced(mut outcome) => {
+                let causes = cursor.observe(&mut outcome, route, &self.shared().reported_incidents);
+                Ok(SyncOutcome::from_core(outcome, causes))
+            }
+            OpResult::Refused(SendRefusal::NotSent { by }) => {
+                let unsent = app::SyncOutcome { missing: by, ..app::SyncOutcome::default() };
+                let outcome = SyncOutcome::from_core(unsent, FailureCauses::default());
+                Ok(SyncOutcome { end: SyncEnd::NotSent, ..outcome })
+            }
             OpResult::Refused(r) => Err(refusal(r)),
             // The message was sent, but no layer collects acknowledgements.
             _ => Err(SendError::NoRsvp),
@@ -299,7 +365,9 @@ impl Channel {
     /// Waits until every member has consumed all multicasts that any member had sent when the flush
     /// began. A `timeout` of `None` waits indefinitely.
     ///
-    /// This includes topics, fork channels and RPCs to all members.
+    /// This includes topics, fork channels and RPCs to all members. The outcome reports the
+    /// [failures, separations and departures](SyncOutcome#earlier-messages) since this handle's
+    /// previous flush, or since the join.
     ///
     /// At this member, raw messages only need to be queued in [`Events`](crate::Events). A flush
     /// does not block senders, and does not cover later multicasts or any unicasts. For a sender
@@ -323,10 +391,15 @@ impl Channel {
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<SyncOutcome, SendError> {
         let shared = self.shared();
         let (op, deadline) = (shared.commands.next_op(), timeout.map(|t| shared.clock.now() + t));
-        match shared.commands.call(op, Command::Flush { op, timeout }, deadline, None, None).await {
-            OpResult::Synced(o) => Ok(SyncOutcome::from_core(o)),
-            OpResult::Refused(r) => Err(refusal(r)),
-            _ => Err(SendError::NoRsvp),
+        let command = Command::Flush { op, timeout };
+        let result = shared.commands.call(op, command, deadline, None, None).await;
+        let mut outcome = self.outcome(result, &RAW, &self.cursor)?;
+        // A flush has no message of its own.
+        for member in std::mem::take(&mut outcome.failed_own) {
+            if !outcome.failed_earlier.contains(&member) {
+                outcome.failed_earlier.push(member);
+            }
         }
+        Ok(outcome)
     }
 }

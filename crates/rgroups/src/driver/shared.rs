@@ -4,6 +4,7 @@ use super::Services;
 use super::runtime::{Clock, Spawner};
 use super::waiting_tasks::WaitingTasks;
 use super::work::Work;
+use crate::channel::cursor::ReportedIncidents;
 use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::size_limits::SizeLimits;
@@ -96,6 +97,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) commands: CommandQueue,
     pub(crate) routes: Routes,
+    pub(crate) reported_incidents: ReportedIncidents,
     pub(crate) size_limits: SizeLimits,
     pub(crate) inbox_limits: InboxLimits,
     /// See [`ChannelBuilder::stuck_reader_timeout`](crate::ChannelBuilder::stuck_reader_timeout).

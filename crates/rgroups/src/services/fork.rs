@@ -27,6 +27,7 @@ use rgroups_core::types::metadata::RESERVED_PREFIX;
 use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{Header, ProtId, header::ForkHeader};
 
+use crate::channel::cursor::Cursor;
 use crate::driver::delivery::{Delivery, Reader, Routes};
 use crate::topic::Gap;
 use crate::watch::stream;
@@ -39,6 +40,7 @@ pub struct ForkChannel {
     stack: Arc<str>,
     name: Arc<str>,
     route: Route,
+    cursor: Cursor,
 }
 
 impl Channel {
@@ -59,11 +61,13 @@ impl Channel {
         } else if stack.starts_with(RESERVED_PREFIX) {
             format!("fork stacks that start with {RESERVED_PREFIX:?} are reserved")
         } else {
+            let route = Route::fork(stack, name);
             return Ok(ForkChannel {
                 main: self.clone(),
                 stack: stack.into(),
                 name: name.into(),
-                route: Route::fork(stack, name),
+                cursor: self.shared().reported_incidents.cursor(&route),
+                route,
             });
         };
         Err(ConfigError::Stack(vec![format!(
@@ -86,10 +90,9 @@ impl ForkChannel {
         let message = coop::charge_error(self.main.prepare(message)).await?;
         let (stack, channel) = (Some(self.stack.to_string()), Some(self.name.to_string()));
         let header = Header::Fork(Box::new(ForkHeader { stack, channel }));
-        let result =
-            self.main.send_wire(message.with_header(ProtId::FORK, header), &self.route, None).await;
-        coop::consume_budget().await;
-        result
+        self.cursor.note_send();
+        let message = message.with_header(ProtId::FORK, header);
+        self.main.send_flagged(message, &self.route, &self.cursor).await
     }
 
     /// Subscribes to the messages that are delivered from now on, including this member's own

@@ -35,6 +35,7 @@ mod overload;
 mod panics;
 mod payloads;
 mod prometheus;
+mod random_batches;
 mod random_calls;
 mod random_faults;
 mod random_network;

@@ -9,6 +9,7 @@ use crate::connections::Incarnation;
 use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
 use rgroups_core::node::{Node, RawEvent};
+use rgroups_core::types::incident::Incidents;
 use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid, VecMap};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -58,6 +59,8 @@ pub(super) struct Process {
     datagram_bytes: usize,
     pub(super) commands: VecDeque<Command>,
     pub(super) admission: Admission,
+    /// The incidents that the application's only handle has reported.
+    pub(super) cursor: Incidents,
     pub(super) providers: Providers,
     /// Items delivered to the application but not yet consumed.
     pub(super) unread: VecDeque<Unread>,
@@ -122,6 +125,7 @@ impl Process {
             datagram_bytes: 0,
             commands: VecDeque::new(),
             admission: Admission::default(),
+            cursor: Incidents::default(),
             providers: Providers::default(),
             unread: VecDeque::new(),
             consumption_scheduled: false,

@@ -237,10 +237,15 @@ impl Cluster {
         &mut self,
         incarnation: Incarnation,
         local: Time,
-        event: AppEvent,
+        mut event: AppEvent,
     ) -> Option<ProcessEnd> {
         if self.dispatch_to_map(incarnation, &event) {
             return None;
+        }
+        if let AppEvent::Resolved { result: OpResult::Synced(outcome), .. } = &mut event
+            && let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut())
+        {
+            outcome.observe(&mut process.cursor);
         }
         let recorded = match event {
             AppEvent::Deliver(batch) => {

@@ -7,7 +7,7 @@ use super::validity::Obligations;
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId, Phase};
-use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
 use rgroups_core::{OpId, OpResult, SyncLevel, VecMap, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,28 +103,18 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// Returns whether an operation with the caller and kind of `op` listed `member` as failed after
-    /// history index `at`, and began before `op` ended.
+    /// Returns whether `op` lists `member` as failed, or a complete operation with its caller and kind
+    /// has done so between history index `at` and the end of `op`.
     fn reported(&self, h: &History, op: &SyncOp<'_>, member: Incarnation, at: usize) -> bool {
         let is_flush = |c: &SyncOp<'_>| matches!(c.kind, SyncKind::Flush(_));
-        let reports = |c: &&SyncOp<'_>| c.ended > at && c.outcome.failed.contains(&h.id(member));
-        let mut others = self.sync_ops.iter().filter(|c| c.caller == op.caller).filter(reports);
-        others.any(|c| is_flush(c) == is_flush(op) && c.began <= op.ended)
-    }
-
-    /// Returns whether the failure of `m` may have been reported to a send before `op` that never
-    /// returned because the caller crashed. The history then does not show the report.
-    fn report_is_lost(&self, h: &History, op: &SyncOp<'_>, m: MessageId) -> bool {
-        let SyncKind::Send(sync_message, _) = op.kind else { return false };
-        let is_open = |k: &MessageId| !self.returned.contains_key(k);
-        let mut open = (m.0..sync_message.0).map(MessageId).filter(is_open).map(|k| h.message(k));
-        let held = open.any(|k| match k.sync {
-            Some((SyncLevel::OnDeliver, _)) => k.sender == op.caller,
-            Some((SyncLevel::OnContiguous, _)) => k.sender == op.caller && k.to.is_none(),
-            _ => false,
-        });
-        let is_crash = |end: usize| matches!(h.entries[end].event, EventKind::Died { .. });
-        held && h.end_of(op.caller).is_some_and(is_crash)
+        let moves_cursor = |c: &SyncOp<'_>| c.outcome.end == SyncEnd::Complete;
+        self.sync_ops.iter().any(|c| {
+            c.caller == op.caller
+                && is_flush(c) == is_flush(op)
+                && (at..=op.ended).contains(&c.ended)
+                && (c.ended == op.ended || moves_cursor(c))
+                && c.outcome.failed.contains(&h.id(member))
+        })
     }
 
     /// Returns whether the acknowledgement of `sync_op` by `member` also guarantees that `member`
@@ -219,11 +209,13 @@ fn has_earlier_messages(
             };
             let held =
                 !consumes && obligations.transfers.is_fetching(member, *accepted..sync_op.ended);
-            // A lost sequencer tail is exempt only if the caller was told.
+            // A loss is exempt only if the caller was told. For a separation, this concerns its own
+            // messages: another sender may never have returned.
+            let is_own = h.message(*m).sender == sync_op.caller;
             let exemption_of = |to| match obligations.exemption(*m, to, *accepted, sync_op.ended) {
-                Some(Exemption::LostSequencerTail)
-                    if !index.reported(h, sync_op, member, *accepted)
-                        && !index.report_is_lost(h, sync_op, *m) =>
+                Some(loss @ (Exemption::LostSequencerTail | Exemption::SeparatedMembers))
+                    if (is_own || loss == Exemption::LostSequencerTail)
+                        && !index.reported(h, sync_op, member, *accepted) =>
                 {
                     obligations.transfers.exemption(to, *m, sync_op.ended)
                 }
@@ -271,8 +263,7 @@ fn has_drained_queue(
 /// [`Invariant::ReportedFailure`]: a member that failed to process a message that the operation
 /// covers is not listed as having acknowledged.
 ///
-/// A failure need only be reported once. It suffices that another operation of the same caller and
-/// kind (send or flush) reports it, if that operation began before this one ended.
+/// A simulated application has one cursor for sends and one for flushes, so each reports a failure once.
 fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for (member, m, at) in index.failures.iter().filter(|(_, _, at)| *at < sync_op.ended) {
@@ -285,20 +276,7 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
             continue;
         }
         let reported = index.reported(h, sync_op, *member, *at);
-        // A view that separates the two members resets the state that each keeps for the other, so
-        // an unreported failure may be forgotten.
-        let (caller, failed) = (h.id(sync_op.caller), h.id(*member));
-        let separated = |of: Incarnation, other| {
-            let views = h.views_of(of);
-            let first = views.partition_point(|(i, _)| i < at).saturating_sub(1);
-            let mut during = views[first..].iter().take_while(|(i, _)| *i < sync_op.ended);
-            during.any(|(_, v)| !v.contains(other) || !v.from_same_view(caller, failed))
-        };
-        let lost = index.report_is_lost(h, sync_op, *m);
-        let exemption = (separated(sync_op.caller, failed) || separated(*member, caller))
-            .then_some(Exemption::SeparatedMembers)
-            .or(lost.then_some(Exemption::CrashedSender));
-        if tally::violates(Invariant::ReportedFailure, reported, exemption) {
+        if tally::violates(Invariant::ReportedFailure, reported, None) {
             let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);
             found.push(sync_op.violation(h, Invariant::ReportedFailure, &why));
         }
@@ -310,7 +288,6 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
 mod tests {
     use super::super::fixtures::*;
     use super::*;
-    use rgroups_core::stack::app::SyncEnd;
 
     const FLUSH: OpId = OpId(1 << 39);
 
@@ -330,15 +307,7 @@ mod tests {
     }
 
     fn acknowledged_by_b() -> OpResult {
-        OpResult::Synced(SyncOutcome {
-            acknowledged: vec![id(B)],
-            left: Vec::new(),
-            failed: Vec::new(),
-            not_subscribed: Vec::new(),
-            by_stability: Vec::new(),
-            missing: Vec::new(),
-            end: SyncEnd::Complete,
-        })
+        OpResult::Synced(SyncOutcome { acknowledged: vec![id(B)], ..SyncOutcome::default() })
     }
 
     /// A multicasts a message, `consume` processes it at B, and B then acknowledges a flush or a

@@ -1,7 +1,7 @@
 //! The contents of an envelope.
 
 use super::repair::{Commit, Report};
-use super::rsvp::{AckProbe, AckRequest, AckResult, FlushStep, LastOrdered};
+use super::rsvp::{AckList, AckProbe, AckRequest, AckResult, FlushStep, LastOrdered};
 use crate::Uuid;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -204,6 +204,8 @@ pub enum Extension {
     Receipts(Vec<(Uuid, i64)>),
     /// The sender is removing this member, which may not merge back for a while.
     Quarantined(Uuid),
+    /// Several [`Ack`](Self::Ack)s, and the failures that they cover.
+    Acks(Box<AckList>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

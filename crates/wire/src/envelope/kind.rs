@@ -87,6 +87,7 @@ impl Extension {
             Self::CollectReceipts { .. } => control("CollectReceipts", ProtId::NAKACK2),
             Self::Receipts(_) => control("Receipts", ProtId::NAKACK2),
             Self::Quarantined(_) => control("Quarantined", ProtId::VERIFY_SUSPECT2),
+            Self::Acks(_) => control("Acks", ProtId::RSVP),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

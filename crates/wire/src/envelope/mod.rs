@@ -23,8 +23,8 @@ mod rsvp;
 pub use extension::{Extension, StateContents, ViewRef};
 pub use kind::{Kind, Role};
 pub use rsvp::{
-    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered, StreamSeqnos,
-    SyncLevel,
+    AckEntry, AckList, AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered,
+    StreamSeqnos, SyncLevel,
 };
 
 use crate::{Decode, DecodeErrorKind, Decoded, Encode, Reader, Writer};

@@ -37,11 +37,50 @@ pub enum AckResult {
     Received,
     /// The member discarded the message because it has chosen not to receive.
     NotSubscribed,
-    /// The member dropped, or failed to process, the message or an earlier one.
+    /// The member dropped, or failed to process, the message.
     Failed,
     /// The reply to an [`AckProbe`]: no other result follows. Unless a final result came before, the
     /// member has missed the message.
     Missed,
+}
+
+/// The responses of a receiver to one sender.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AckList {
+    /// The number of the latest view that the receiver has installed after a separation from the sender,
+    /// or 0. It may lack the messages from before that view.
+    pub reunited_in: u64,
+    /// The responses, in order. A result covers the failures and losses that precede it.
+    pub entries: Vec<AckEntry>,
+}
+
+/// One item of an [`AckList`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AckEntry {
+    /// The common result of all requests from `first` to `last`.
+    Results {
+        /// The id of the first send.
+        first: u64,
+        /// The id of the last send.
+        last: u64,
+        /// What has become of their messages.
+        result: AckResult,
+    },
+    /// The receiver dropped, or failed to process, at least one message of a route.
+    Failure {
+        /// The 64-bit FNV-1a hash of the [key](crate::route::Route::key) of the route, or 0 for raw
+        /// messages.
+        route: u64,
+        /// Whether the message was a multicast.
+        multicast: bool,
+        /// The id of the send if the message was synchronous. This entry is then its result.
+        id: Option<u64>,
+    },
+    /// The receiver lacks a message whose route it does not know.
+    Loss {
+        /// Whether the message was a multicast.
+        multicast: bool,
+    },
 }
 
 /// Asks whether the receiver has missed a synchronous multicast.
@@ -105,4 +144,7 @@ pub struct ConsumptionStatus {
     pub not_subscribed: bool,
     /// Whether a listed sender was removed before all of its messages had arrived.
     pub incomplete: bool,
+    /// The number of the latest view that the member has installed after a separation from any other,
+    /// or 0.
+    pub merged_in: u64,
 }

@@ -3,8 +3,8 @@
 use crate::common::unhex;
 use rgroups_wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
 use rgroups_wire::envelope::{
-    AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered, StateContents,
-    StreamSeqnos, SyncLevel, VERSION, ViewRef,
+    AckEntry, AckList, AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered,
+    StateContents, StreamSeqnos, SyncLevel, VERSION, ViewRef,
 };
 use rgroups_wire::header::EncryptHeader;
 use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
@@ -19,7 +19,14 @@ fn vectors() -> Vec<(Extension, &'static str)> {
     let last = LastOrdered { view: 6, seqno: 4 };
     let seqnos =
         StreamSeqnos { view: 7, streams: vec![(MEMBER, 9)], ordered: vec![(MEMBER, last)] };
-    let status = ConsumptionStatus { failures: 2, not_subscribed: true, incomplete: false };
+    let status =
+        ConsumptionStatus { failures: 2, not_subscribed: true, incomplete: false, merged_in: 6 };
+    let entries = vec![
+        AckEntry::Results { first: 5, last: 300, result: AckResult::Acknowledged },
+        AckEntry::Failure { route: 258, multicast: true, id: Some(301) },
+        AckEntry::Failure { route: 0, multicast: false, id: None },
+        AckEntry::Loss { multicast: true },
+    ];
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
         (
@@ -72,7 +79,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (flush(FlushStep::RequestSeqnos), "21 05 00"),
         (flush(FlushStep::LastSeqnos(seqnos.clone())), "21 05 01 07 01 M 12 01 M 06 08"),
         (flush(FlushStep::AwaitTarget(seqnos.clone())), "21 05 02 07 01 M 12 01 M 06 08"),
-        (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00"),
+        (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00 06"),
         (flush(FlushStep::AwaitDelivery(seqnos)), "21 05 04 07 01 M 12 01 M 06 08"),
         (Extension::Follows(last), "22 06 08"),
         (Extension::Unframed, "23"),
@@ -88,6 +95,10 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::CollectReceipts { last: 9 }, "2d 12"),
         (Extension::Receipts(vec![(MEMBER, 9)]), "2e 01 M 12"),
         (Extension::Quarantined(MEMBER), "2f M"),
+        (
+            Extension::Acks(Box::new(AckList { reunited_in: 7, entries })),
+            "30 07 04 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01",
+        ),
     ]
 }
 

@@ -588,9 +588,7 @@ impl Protocol for Admission {
     fn on_command(&mut self, cmd: Command, cx: &mut Cx<'_>) {
         match cmd {
             Command::Send(send) => self.send(send, cx),
-            Command::Cancel(op) if !self.operations.contains_key(&op) => {
-                cx.raise(Dir::Down, AckEvent::OutcomeDiscarded(op));
-            }
+            Command::Cancel(op) if !self.operations.contains_key(&op) => {}
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(request) => self.fetch_state(request, cx),
             Command::Flush { op, timeout } => self.flush(op, timeout, true, cx),

@@ -7,18 +7,16 @@
 //! - [`SyncLevel::OnDeliver`] is tracked by [`consumption`](super::consumption). If it takes long,
 //!   the sender is notified that the message has arrived, so that it does not retransmit it.
 
-use super::consumption::{ConsumptionTracker, Source};
+use super::consumption::{ConsumptionTracker, PendingAck, Source};
 use super::coverage::Coverage;
-use super::jgroups::{ShortId, uses_envelope};
+use super::jgroups::uses_envelope;
 use super::lane::Lane;
 use super::{ARRIVAL_NOTICE, Rsvp};
 use crate::types::small_map::SmallMap;
 use crate::wire::envelope::{AckRequest, AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{Body, Flags, Header, ProtId};
-use crate::{
-    Batch, Consumed, Cx, Disposition, Mark, Message, Pool, SyncLevel, Time, Uuid, View, wire,
-};
+use crate::wire::{Header, ProtId};
+use crate::{Batch, Consumed, Cx, Disposition, Mark, Message, Pool, SyncLevel, Time, Uuid, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -29,20 +27,11 @@ pub(super) struct PendingAcks {
     /// Messages that were acknowledged in this turn while still in a window. One that reaches this
     /// layer in a later turn is acknowledged again; one that is discarded leaves no entry behind.
     pub(super) acked_in_window: BTreeSet<(Uuid, u64)>,
-    /// The messages that lower layers have dropped in this turn, with their senders.
-    pub(super) dropped: Vec<(Uuid, Message)>,
     /// Out-of-band messages that wait for earlier messages.
     behind_gap: Vec<AckBehindGap>,
     /// Lanes whose next acknowledgement no longer waits for the application. It is sent at the
     /// end of the turn, or later if an earlier message has not arrived yet.
     consumed_lanes: SmallMap<Lane, ()>,
-    /// Members to which this member has reported that its application failed to handle a message.
-    /// That response and all later ones to such a member are sent without `OOB`, so that a later
-    /// success cannot overtake the failure.
-    failure_reported_to: BTreeSet<Uuid>,
-    pub(super) sent: u64,
-    /// The number of acknowledgements for messages that the application failed to handle.
-    failures: u64,
 }
 
 /// A synchronous message that is acknowledged once the earlier messages in `coverage` have arrived.
@@ -55,8 +44,6 @@ struct AckBehindGap {
 
 impl PendingAcks {
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        out("acks_sent", self.sent);
-        out("callbacks_failed", self.failures);
         out("acks_delayed", (self.behind_gap.len() + self.consumed_lanes.len()) as u64);
     }
 
@@ -76,7 +63,6 @@ impl PendingAcks {
             check.empty(self.acked_in_window.len(), "acknowledged messages in windows");
             check.empty(self.behind_gap.len(), "acknowledgements behind gaps");
             check.empty(self.consumed_lanes.len(), "due acknowledgements");
-            check.only_members(&self.failure_reported_to, "the receivers of failure reports");
         }
     }
 }
@@ -87,6 +73,9 @@ impl Rsvp {
         let src = batch.src;
         let oob = batch.oob;
         let source = (src, batch.multicast);
+        for tombstone in batch.messages().iter().filter(|m| m.is_tombstone) {
+            self.report_tombstone(source, tombstone, cx);
+        }
         if !batch.may_have(ProtId::RSVP) {
             return self.track_messages(source, batch.messages_mut());
         }
@@ -107,6 +96,7 @@ impl Rsvp {
         for extension in m.headers.extensions() {
             match extension {
                 Extension::Ack { id, result } => self.acknowledged(src, *id, *result, cx),
+                Extension::Acks(list) => self.handle_responses(src, list, cx),
                 Extension::AckProbe(probe) => self.receive_probe(src, *probe),
                 Extension::Flush { number, step } => self.flush_step(src, *number, step, cx),
                 _ => continue,
@@ -118,21 +108,6 @@ impl Rsvp {
             self.handle_jgroups_response(src, header.id, cx);
         }
         header.kind != RsvpKind::Request
-    }
-
-    /// Counts the messages that lower layers have dropped as failed. Runs at the end of a turn,
-    /// because the report of a drop overtakes the earlier messages of its batch.
-    #[cold]
-    pub(super) fn fail_dropped(&mut self, cx: &mut Cx<'_>) {
-        for (src, mut m) in core::mem::take(&mut self.acks.dropped) {
-            if !cx.is_member(src) {
-                continue;
-            }
-            let source = (src, m.is_multicast());
-            self.handle_message(source, m.has(Flags::OOB), &mut m, cx);
-            let consumed = Consumed::one(src, m.receipt);
-            self.consumed(&Consumed { disposition: Disposition::Failed, ..consumed }, cx);
-        }
     }
 
     /// Returns the request that `m` carries, if any.
@@ -229,12 +204,7 @@ impl Rsvp {
         }
         let due = self.acks.tracker.due(lane, |c| self.streams.has_delivered(lane.source, c, cx));
         for pending in &due {
-            let result = match pending.disposition {
-                Disposition::Handled => AckResult::Acknowledged,
-                Disposition::NotSubscribed => AckResult::NotSubscribed,
-                Disposition::Failed => AckResult::Failed,
-            };
-            self.respond_cumulative(lane.source, pending.id, result, cx);
+            self.acknowledge(lane, pending, cx);
         }
         if self.acks.tracker.may_be_due(lane) {
             self.acks.consumed_lanes.insert(lane, ());
@@ -243,8 +213,31 @@ impl Rsvp {
         }
     }
 
+    fn acknowledge(&mut self, lane: Lane, ack: &PendingAck, cx: &mut Cx<'_>) {
+        let sender = lane.source.0;
+        if ack.result.has_earlier_failure {
+            self.report(sender, lane.failure(None), cx);
+            // A JGroups member learns of a failure only by a timeout.
+            if !uses_envelope(sender, cx) {
+                return;
+            }
+        }
+        let result = match ack.result.disposition {
+            Disposition::Handled => AckResult::Acknowledged,
+            Disposition::NotSubscribed => AckResult::NotSubscribed,
+            Disposition::Failed => {
+                self.check_covered(sender, ack.id, cx);
+                return self.report(sender, lane.failure(Some(ack.id)), cx);
+            }
+        };
+        self.respond_cumulative(lane.source, ack.id, result, cx);
+    }
+
     /// Sends the acknowledgements whose missing messages have arrived. Runs at the end of a turn.
     pub(super) fn acknowledge_ready(&mut self, cx: &mut Cx<'_>) {
+        while let Some(lane) = self.acks.tracker.removed_with_failure.pop() {
+            self.report(lane.source.0, lane.failure(None), cx);
+        }
         if self.acks.is_in_order() {
             return;
         }
@@ -260,42 +253,6 @@ impl Rsvp {
         while let Some((lane, ())) = lanes.pop_first() {
             self.acknowledge_consumed(lane, cx);
         }
-    }
-
-    /// Sends `result` for the request `id`, in the format that `to` understands.
-    pub(super) fn respond(&mut self, to: Uuid, id: u64, result: AckResult, cx: &mut Cx<'_>) {
-        self.acks.failures += u64::from(result == AckResult::Failed);
-        if to == cx.local() {
-            return self.acknowledged(to, id, result, cx);
-        }
-        if !cx.is_member(to) {
-            return;
-        }
-        let mut response = wire::Message::unicast(to, Body::Empty).into_control();
-        if uses_envelope(to, cx) {
-            response.headers.put_extension(Extension::Ack { id, result });
-        } else if matches!(result, AckResult::Acknowledged | AckResult::NotSubscribed) {
-            let header = RsvpHeader { kind: RsvpKind::Response, id: id as ShortId };
-            response.headers.put(ProtId::RSVP, Header::Rsvp(header));
-        } else {
-            // JGroups takes every response for a success. After a failure, its send times out.
-            return;
-        }
-        if result == AckResult::Failed {
-            self.acks.failure_reported_to.insert(to);
-        }
-        response.flags |= match result {
-            AckResult::Received => Flags::RSVP | Flags::OOB,
-            // In order, so that it cannot overtake the acknowledgement.
-            AckResult::Missed => Flags::RSVP,
-            _ if self.acks.failure_reported_to.contains(&to) => {
-                cx.mark_if(Mark::AckFollowsFailure, || result != AckResult::Failed);
-                Flags::RSVP | Flags::DONT_BUNDLE
-            }
-            _ => Flags::RSVP | Flags::DONT_BUNDLE | Flags::OOB,
-        };
-        self.acks.sent += 1;
-        cx.send_down(response);
     }
 
     /// Notifies the senders of long-unconsumed multicasts that they have arrived. Each notice is
@@ -317,7 +274,6 @@ impl Rsvp {
     pub(super) fn forget_departed(&mut self, view: &View) {
         let acks = &mut self.acks;
         acks.tracker.retain(|m| view.contains(m));
-        acks.failure_reported_to.retain(|m| view.contains(*m));
         acks.behind_gap.retain(|a| view.contains(a.source.0));
         acks.consumed_lanes.retain(|lane| view.contains(lane.source.0));
     }

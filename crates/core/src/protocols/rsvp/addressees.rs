@@ -2,6 +2,7 @@
 
 use crate::Uuid;
 use crate::stack::app::{SyncEnd, SyncOutcome};
+use crate::types::incident::{Cause, Incident};
 use alloc::vec::Vec;
 
 /// What is known about one addressee. [`SyncOutcome`] describes the final statuses.
@@ -54,7 +55,24 @@ impl Addressees {
         !self.statuses.iter().any(|status| status.is_awaited())
     }
 
-    pub(super) fn status_mut(&mut self, member: Uuid) -> Option<&mut Status> {
+    pub(super) fn status(&self, member: Uuid) -> Option<Status> {
+        let index = self.members.iter().position(|m| *m == member)?;
+        Some(self.statuses[index])
+    }
+
+    /// Returns whether the outcome includes an incident that became known during the wait, and that no
+    /// answer has covered.
+    ///
+    /// What follows a member's answer concerns later messages. A separation lists the member as left,
+    /// and remains for the next confirmation.
+    pub(super) fn admits_late(&self, incident: &Incident) -> bool {
+        let has_answered = self.status(incident.member).is_some_and(|status| {
+            matches!(status, Status::Acknowledged | Status::NotSubscribed | Status::Failed)
+        });
+        !has_answered && incident.cause != Cause::Separated
+    }
+
+    fn status_mut(&mut self, member: Uuid) -> Option<&mut Status> {
         let index = self.members.iter().position(|m| *m == member)?;
         Some(&mut self.statuses[index])
     }

@@ -12,7 +12,7 @@ use super::coverage::{Coverage, StreamState};
 use super::lane::Lane;
 use crate::wire::Flags;
 use crate::{Consumed, Disposition, Message, Time, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -21,25 +21,45 @@ pub(super) type Source = (Uuid, bool);
 
 type AckList = SmallVec<[PendingAck; 1]>;
 
-/// Maximum number of segments per source. At the limit the last segment stays open, which can only
-/// delay acknowledgements.
-const MAX_SEGMENTS: usize = 4096;
+/// Maximum number of segments per lane. At the limit the last segment stays open, which delays
+/// acknowledgements, and makes its synchronous messages share their failures.
+const MAX_SEGMENTS: usize = 131_072;
 
 /// The number of lanes below which idle ones are not removed.
 const SPARE_LANES: usize = 64;
-/// The number of idle lanes that are kept because of a failure.
-const MAX_FAILED_LANES: usize = 4096;
 
 /// A pending acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PendingAck {
     pub(super) id: u64,
-    /// The worst result with which the application consumed the messages since the previous
-    /// acknowledgement. Set when this acknowledgement becomes due.
-    pub(super) disposition: Disposition,
+    /// Set when this acknowledgement becomes due.
+    pub(super) result: SegmentResult,
     since: Time,
     /// Whether the sender was notified that the message has arrived and waits for the application.
     notified: bool,
+}
+
+/// How the application has consumed the messages since the previous acknowledgement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SegmentResult {
+    /// The worst disposition. It is `Failed` only if the synchronous message has failed.
+    pub(super) disposition: Disposition,
+    /// Whether another message has failed.
+    pub(super) has_earlier_failure: bool,
+}
+
+impl SegmentResult {
+    fn has_failure(self) -> bool {
+        self.has_earlier_failure || self.disposition == Disposition::Failed
+    }
+
+    /// Adds the result of earlier messages that no acknowledgement has reported.
+    fn inherit(&mut self, earlier: Self) {
+        self.has_earlier_failure |= earlier.has_failure();
+        if earlier.disposition != Disposition::Failed {
+            self.disposition = self.disposition.max(earlier.disposition);
+        }
+    }
 }
 
 /// The segments of all sources.
@@ -50,9 +70,9 @@ pub(super) struct ConsumptionTracker {
     named_segments: BTreeMap<u32, Lane>,
     /// The number of lanes after idle ones were last removed.
     lanes_kept: usize,
-    /// The sources of removed lanes that had an unreported failure. Their next acknowledgement on a
-    /// named route reports it.
-    unattributed_failures: BTreeSet<Source>,
+    /// The removed lanes that had an unreported failure. It must be reported before any further
+    /// acknowledgement.
+    pub(super) removed_with_failure: Vec<Lane>,
     /// The id of the newest segment.
     last_segment_id: u32,
 }
@@ -63,8 +83,7 @@ struct Segment {
     /// The id by which receipts refer to the segment.
     segment_id: u32,
     unconsumed: u64,
-    /// The worst disposition of its consumed messages.
-    disposition: Disposition,
+    result: SegmentResult,
     /// The acknowledgements that wait for this segment to be consumed.
     pending: AckList,
     /// Whether the next message may be counted here regardless of its seqno.
@@ -88,13 +107,21 @@ impl Segment {
     }
 }
 
-/// Removes the leading finished segments. Their dispositions carry over to the following segment,
+/// Removes the leading finished segments. Their results carry over to the following segment,
 /// so that the next acknowledgement reports any failure in them.
 fn remove_finished(segments: &mut VecDeque<Segment>) {
     while segments.len() > 1 && segments[0].is_finished() {
-        segments[1].disposition = segments[1].disposition.max(segments[0].disposition);
+        let earlier = segments[0].result;
+        segments[1].result.inherit(earlier);
         segments.pop_front();
     }
+}
+
+/// Returns the index of the segment `id`. Ids increase along a lane, and wrap around.
+fn index_of(segments: &VecDeque<Segment>, id: u32) -> Option<usize> {
+    let first = segments.front()?.segment_id;
+    let distance = |id: u32| id.wrapping_sub(first);
+    segments.binary_search_by_key(&distance(id), |segment| distance(segment.segment_id)).ok()
 }
 
 impl ConsumptionTracker {
@@ -137,20 +164,15 @@ impl ConsumptionTracker {
         if self.lanes.len() < SPARE_LANES + 2 * self.lanes_kept {
             return;
         }
-        let mut failed_lanes = 0;
         self.lanes.retain(|lane, segments| {
             let is_busy = |s: &Segment| s.unconsumed > 0 || !s.pending.is_empty();
             if !lane.is_named() || segments.iter().any(is_busy) {
                 return true;
             }
-            if segments.iter().all(|s| s.disposition != Disposition::Failed) {
-                return false;
+            if segments.iter().any(|segment| segment.result.has_failure()) {
+                self.removed_with_failure.push(*lane);
             }
-            failed_lanes += 1;
-            if failed_lanes > MAX_FAILED_LANES {
-                self.unattributed_failures.insert(lane.source);
-            }
-            failed_lanes <= MAX_FAILED_LANES
+            false
         });
         self.lanes_kept = self.lanes.len();
     }
@@ -203,7 +225,7 @@ impl ConsumptionTracker {
         let Some(segments) = self.lanes.get_mut(&lane) else { return };
         let Some(at) = segments.iter().rposition(|s| s.segment_id == segment_id) else { return };
         let pending =
-            PendingAck { id, disposition: Disposition::Handled, since: now, notified: false };
+            PendingAck { id, result: SegmentResult::default(), since: now, notified: false };
         segments[at].pending.push(pending);
         segments[at].overtaken |= segments[at].latest.exceeds(&coverage);
         if !coverage.is_empty() {
@@ -260,16 +282,18 @@ impl ConsumptionTracker {
         let named = self.named_segments.get(&segment_id).copied();
         for lane in [named.unwrap_or(Lane::raw((from, true))), Lane::raw((from, false))] {
             let Some(segments) = self.lanes.get_mut(&lane) else { continue };
-            let Some(segment) = segments.iter_mut().find(|s| s.segment_id == segment_id) else {
-                continue;
-            };
+            let Some(index) = index_of(segments, segment_id) else { continue };
+            let segment = &mut segments[index];
             segment.unconsumed = segment.unconsumed.saturating_sub(u64::from(consumed.messages));
             // A subscription may begin at any time, and does not answer for earlier messages.
             let precedes_subscription = lane.is_named()
                 && consumed.disposition == Disposition::NotSubscribed
                 && !consumed.rsvp;
-            if !precedes_subscription {
-                segment.disposition = segment.disposition.max(consumed.disposition);
+            let is_failed = consumed.disposition == Disposition::Failed;
+            let result = &mut segment.result;
+            result.has_earlier_failure |= is_failed && (!consumed.rsvp || consumed.messages > 1);
+            if consumed.rsvp || !(is_failed || precedes_subscription) {
+                result.disposition = result.disposition.max(consumed.disposition);
             }
             if lane.is_named() && segment.unconsumed == 0 {
                 self.named_segments.remove(&segment_id);
@@ -318,20 +342,14 @@ impl ConsumptionTracker {
             if first.unconsumed > 0 || first.pending.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
-            let mut disposition = core::mem::take(&mut first.disposition);
-            if lane.is_named() && self.unattributed_failures.remove(&lane.source) {
-                disposition = Disposition::Failed;
-            }
+            let result = core::mem::take(&mut first.result);
             for pending in &first.pending {
-                due.push(PendingAck { disposition, ..*pending });
+                due.push(PendingAck { result, ..*pending });
             }
             first.pending.clear();
-            if first.overtaken && disposition == Disposition::Failed {
-                // The message that failed may be the later one that arrived first, which only the
-                // next acknowledgement covers. Keep the failure, so that the next acknowledgement
-                // reports it too.
-                first.disposition = disposition;
-            }
+            // The message that failed may be the later one that arrived first, which only the next
+            // acknowledgement covers.
+            first.result.has_earlier_failure = first.overtaken && result.has_earlier_failure;
             remove_finished(segments);
         }
         // All messages that the earlier acknowledgements covered have arrived, so the coverage is
@@ -349,7 +367,6 @@ impl ConsumptionTracker {
     pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
         let last_segment_id = &mut self.last_segment_id;
         self.named_segments.retain(|_, lane| stays(lane.source.0) || lane.is_multicast());
-        self.unattributed_failures.retain(|(member, _)| stays(*member));
         self.lanes.retain(|lane, segments| {
             if stays(lane.source.0) {
                 return true;
@@ -357,7 +374,7 @@ impl ConsumptionTracker {
             segments.retain(|s| lane.is_multicast() && s.unconsumed > 0);
             for s in segments.iter_mut() {
                 s.pending.clear();
-                (s.open, s.disposition) = (false, Disposition::Handled);
+                (s.open, s.result) = (false, SegmentResult::default());
                 (s.coverage, s.latest) = Default::default();
             }
             let unconsumed = !segments.is_empty();
@@ -440,8 +457,11 @@ mod tests {
         second.disposition = Disposition::Failed;
         tracker.consumed(&second);
         tracker.consumed(&first);
-        let due: Vec<_> =
-            tracker.due(Lane::raw(ALL), |_| true).iter().map(|o| (o.id, o.disposition)).collect();
+        let due: Vec<_> = tracker
+            .due(Lane::raw(ALL), |_| true)
+            .iter()
+            .map(|o| (o.id, o.result.disposition))
+            .collect();
         assert_eq!(due, [(2, Disposition::Failed)]);
     }
 }

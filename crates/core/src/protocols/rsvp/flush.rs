@@ -21,10 +21,10 @@ use super::addressees::{Addressees, Status};
 use super::coverage::is_delivered;
 use super::lane::Lane;
 use super::readership::Readership;
-use super::reports::OperationKind;
-use crate::stack::app::{Backlog, SyncEnd};
+use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
+use crate::types::incident::Incidents;
 use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered, StreamSeqnos};
 use crate::wire::{self, Flags};
 use crate::{
@@ -59,9 +59,6 @@ pub(super) struct Flushes {
     /// For each member, `failure_count` as of the last failure since it joined the view.
     local_failures: VecMap<Uuid, u64>,
     readership: Readership,
-    /// For each member, its failure count as of the last flush outcome. The member is listed as
-    /// failed again only if it reports a different, non-zero count.
-    failures_reported: VecMap<Uuid, u64>,
 }
 
 impl Flushes {
@@ -86,11 +83,6 @@ impl Flushes {
         }
     }
 
-    /// Makes the next flush report the failures of `member` again.
-    pub(super) fn report_again(&mut self, member: Uuid) {
-        self.failures_reported.remove(&member);
-    }
-
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("flushes", self.last);
         out("pending_flushes", self.started.len() as u64);
@@ -107,7 +99,6 @@ impl Flushes {
             check.empty(self.seqno_requests.len(), "first-phase flush requests");
             check.empty(self.targets.len(), "second-phase flush requests");
             check.only_members(self.local_failures.keys(), "the local failure counts");
-            check.only_members(self.failures_reported.keys(), "the reported failure counts");
         }
     }
 }
@@ -130,8 +121,9 @@ struct Flush {
     view: u64,
     /// The progress of the second phase.
     addressees: Addressees,
-    /// The [`ConsumptionStatus::failures`] of each member that has reached the target.
-    failures: Vec<(Uuid, u64)>,
+    /// The position in the [ledger](super::ledger) at which the flush began.
+    position: u64,
+    incidents: Incidents,
     /// The pairs of a sender and a non-participant that is not known to have reached its target.
     unconfirmed: BTreeSet<(Uuid, Uuid)>,
     repeat_at: Time,
@@ -302,7 +294,8 @@ impl Rsvp {
             ordered: Vec::new(),
             view: self.streams.view(),
             addressees: Addressees::new(awaited),
-            failures: Vec::new(),
+            position: self.ledger.tick(),
+            incidents: self.ledger.flush_incidents().clone(),
             unconfirmed: BTreeSet::new(),
             repeat_at: cx.now,
         };
@@ -524,6 +517,7 @@ impl Rsvp {
                 incomplete,
                 failures: self.flushes.local_failures.get(&caller).copied().unwrap_or(0),
                 not_subscribed,
+                merged_in: self.ledger.merged_in(),
             };
             self.send_step(caller, number, FlushStep::TargetReached(status), cx);
         }
@@ -539,7 +533,9 @@ impl Rsvp {
             _ => Status::Acknowledged,
         };
         if flush.awaits_consumption {
-            flush.failures.push((by, reply.failures));
+            self.ledger.record_flush_reply(by, flush.position, reply.failures, reply.merged_in);
+            let known = self.ledger.flush_incidents();
+            flush.incidents.add(&known.filter(|incident| incident.member == by));
         }
         if flush.addressees.is_settled() {
             self.end_flush(number, SyncEnd::Complete, cx);
@@ -582,7 +578,6 @@ impl Rsvp {
         self.flushes.seqno_requests.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.readership.install(view);
         self.flushes.local_failures.retain(|m, _| view.contains(*m));
-        self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         for number in self.flushes.started.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.started.get_mut(&number) else { continue };
             flush.addressees.settle(Status::Left, |m| !view.keeps(m));
@@ -619,30 +614,23 @@ impl Rsvp {
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
-        let Some(mut flush) = self.flushes.started.remove(&number) else { return };
+        let Some(flush) = self.flushes.started.remove(&number) else { return };
         self.flushes.seqno_requests.remove(&(cx.local(), number));
         self.flushes.targets.remove(&(cx.local(), number));
         if self.flushes.started.is_empty() {
             cx.disarm(FLUSH);
         }
-        for (member, failures) in flush.failures {
-            if failures == self.flushes.failures_reported.get(&member).copied().unwrap_or(0) {
-                continue;
+        let mut incidents = Incidents::default();
+        if flush.awaits_consumption {
+            if end == SyncEnd::Complete {
+                self.ledger.confirm_flush(flush.position);
             }
-            if end != SyncEnd::Abandoned && cx.is_member(member) {
-                self.flushes.failures_reported.insert(member, failures);
-            }
-            if failures > 0
-                && let Some(status) = flush.addressees.status_mut(member)
-            {
-                *status = Status::Failed;
-            }
+            let known = self.ledger.flush_incidents();
+            incidents = flush.incidents;
+            incidents.add(&known.filter(|incident| flush.addressees.admits_late(incident)));
         }
         let outcome = flush.addressees.into_outcome(end);
-        if end != SyncEnd::Abandoned {
-            self.reports.record(flush.op, OperationKind::Flush, &outcome.failed);
-        }
-        cx.resolve_sync(flush.token, outcome);
+        cx.resolve_sync(flush.token, SyncOutcome { incidents, ..outcome });
     }
 }
 

@@ -3,11 +3,14 @@
 
 use super::Rsvp;
 use super::consumption::Source;
+use super::ledger::Stream;
 use crate::types::capabilities::is_rgroups;
 use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
 use crate::types::signature::fnv1a;
+use crate::wire::envelope::AckEntry;
 use crate::wire::route::{RouteFrame, RouteKind, same_route_len};
+use crate::wire::{Address, Flags};
 use crate::{Cx, Message, MessageRun, RunFlow};
 
 /// The messages of one source on one route.
@@ -15,10 +18,10 @@ use crate::{Cx, Message, MessageRun, RunFlow};
 pub(super) struct Lane {
     pub(super) source: Source,
     /// A hash of the route. A collision only makes an acknowledgement cover more messages.
-    route: u64,
+    pub(super) route: u64,
 }
 
-const RAW: u64 = 0;
+pub(super) const RAW: u64 = 0;
 /// All RPC requests share a lane, because only a flush waits for them.
 const REQUESTS: u64 = 1;
 
@@ -34,6 +37,11 @@ impl Lane {
 
     pub(super) fn is_named(self) -> bool {
         self.route != RAW
+    }
+
+    /// Returns the report of a failure in this lane. `id` is that of the failed message, if any.
+    pub(super) fn failure(self, id: Option<u64>) -> AckEntry {
+        AckEntry::Failure { route: self.route, multicast: self.is_multicast(), id }
     }
 
     pub(super) fn is_multicast(self) -> bool {
@@ -71,6 +79,40 @@ impl Rsvp {
         match named_route(source.0, m) {
             Some(key) => Lane::of_route(source, &key),
             None => Some(Lane::raw(source)),
+        }
+    }
+
+    /// Returns the hash of the route of an outgoing message, or `None` if no confirmation covers it.
+    pub(super) fn route_of(&self, m: &Message, cx: &Cx<'_>) -> Option<u64> {
+        self.lane_of((cx.local(), m.is_multicast()), m).map(|lane| lane.route)
+    }
+
+    /// Enters an outgoing message of the application in the ledger.
+    pub(super) fn record_sent(&mut self, m: &Message, cx: &Cx<'_>) {
+        // A message to a subset is entered for each addressee.
+        let is_for_subset = m.is_multicast() && m.sync.as_ref().is_some_and(|s| s.to.is_some());
+        if m.serial == 0 || m.has(Flags::NO_RELIABILITY) || is_for_subset {
+            return;
+        }
+        if let Some(route) = self.route_of(m, cx) {
+            let dest = m.dest.as_ref().and_then(Address::uuid);
+            self.ledger.record_sent(Stream { route, dest });
+        }
+    }
+
+    /// Like [`Rsvp::record_sent`], for a run.
+    pub(super) fn record_sent_run(&mut self, run: &MessageRun) {
+        let source = (run.src, run.is_multicast());
+        let mut rest = &run.payloads[..];
+        while let Some(first) = rest.first() {
+            let lane = match RouteFrame::read(first) {
+                Some(frame) if !self.sees_fragments => Lane::of_route(source, frame.route),
+                _ => Some(Lane::raw(source)),
+            };
+            if let Some(lane) = lane {
+                self.ledger.record_sent(Stream { route: lane.route, dest: run.to() });
+            }
+            rest = &rest[same_route_len(rest)..];
         }
     }
 

@@ -1,13 +1,17 @@
-//! Reports the ordered multicasts that this member has missed, so that no acknowledgement covers
-//! them unnoticed (docs/internals/total-order.md).
+//! Reports the messages that this member lacks and whose route it does not know, so that no
+//! acknowledgement covers them unnoticed. Their sender attributes the loss to all its routes with
+//! unconfirmed messages.
 //!
-//! A loss is found by comparing an author's [`LastOrdered`] with the messages delivered here. It
-//! fails the author's next cumulative acknowledgement, and the next flush of every member.
+//! Such a loss is a [tombstone] without a route, or an ordered multicast that this member has missed
+//! (docs/internals/total-order.md). The latter is found by comparing an author's [`LastOrdered`] with
+//! the messages delivered here.
 
 use super::Rsvp;
 use super::consumption::Source;
-use crate::wire::envelope::{AckResult, LastOrdered};
-use crate::{AppEvent, Cx, Query, Uuid, VecMap, View};
+use super::jgroups::uses_envelope;
+use crate::stack::tombstone;
+use crate::wire::envelope::{AckEntry, AckResult, LastOrdered};
+use crate::{Batch, Cx, Message, Query, Uuid, VecMap, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -16,7 +20,7 @@ pub(super) struct Losses {
     pub(super) covered: BTreeMap<(Uuid, u64), LastOrdered>,
     /// The latest missed seqno of each author.
     missed: VecMap<Uuid, i64>,
-    /// The authors whose next acknowledgement fails.
+    /// The JGroups members whose next synchronous multicast gets no response, and so times out.
     unreported: BTreeSet<Uuid>,
 }
 
@@ -37,12 +41,16 @@ impl Losses {
 impl Rsvp {
     /// Records that this member has missed the message `seqno` of `author`, unless that is known.
     pub(super) fn record_loss(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
-        if self.losses.missed.get(&author).is_none_or(|known| *known < seqno) {
-            self.losses.missed.insert(author, seqno);
-            self.losses.unreported.insert(author);
-            self.flushes.note_failure(cx.group().members());
-            cx.notify_app(AppEvent::Dropped { from: author });
+        if self.losses.missed.get(&author).is_some_and(|known| *known >= seqno) {
+            return;
         }
+        self.losses.missed.insert(author, seqno);
+        if !uses_envelope(author, cx) {
+            self.losses.unreported.insert(author);
+        }
+        self.report(author, AckEntry::Loss { multicast: true }, cx);
+        self.flushes.note_failure(cx.group().members());
+        cx.deliver_up(Batch::of(author, tombstone::of_lost_multicasts()));
     }
 
     /// Records a loss if this member lacks `last`, for which it has stopped waiting.
@@ -52,20 +60,40 @@ impl Rsvp {
         }
     }
 
-    /// Responds to a request that covers earlier messages. An unreported loss overrides `result`.
+    /// Reports a tombstone that shows no route. The message may have been a fragment or compressed.
+    #[cold]
+    pub(super) fn report_tombstone(&mut self, source: Source, m: &Message, cx: &mut Cx<'_>) {
+        let (sender, multicast) = source;
+        if self.lane_of(source, m).is_none_or(|lane| lane.is_named()) {
+            return;
+        }
+        // What the sequencer could not unwrap may be of any author.
+        let sequencer = cx.ask_below(|reply| Query::Sequencer(reply)).flatten();
+        let is_anonymous = multicast && m.ordered.is_none() && sequencer == Some(sender);
+        let senders = if is_anonymous { cx.group().members().to_vec() } else { [sender].into() };
+        for sender in senders {
+            self.report(sender, AckEntry::Loss { multicast }, cx);
+        }
+    }
+
+    /// Responds to a request that covers earlier messages, after any loss among them was reported.
     pub(super) fn respond_cumulative(
         &mut self,
         (sender, multicast): Source,
         id: u64,
-        mut result: AckResult,
+        result: AckResult,
         cx: &mut Cx<'_>,
     ) {
+        self.check_covered(sender, id, cx);
+        if !(multicast && self.losses.unreported.remove(&sender)) {
+            self.respond(sender, id, result, cx);
+        }
+    }
+
+    /// Reports a loss among the ordered multicasts that the request `id` covers.
+    pub(super) fn check_covered(&mut self, sender: Uuid, id: u64, cx: &mut Cx<'_>) {
         if let Some(last) = self.losses.covered.remove(&(sender, id)) {
             self.check_for_loss(sender, last, cx);
         }
-        if multicast && self.losses.unreported.remove(&sender) {
-            result = AckResult::Failed;
-        }
-        self.respond(sender, id, result, cx);
     }
 }

@@ -6,20 +6,22 @@
 //! or when the caller cancels it. Retransmission is left to the reliable layers, so REQ_ONLY is
 //! never sent.
 //!
-//! `send` and `waiting` are the send side, and `acks` is the receive side. `flush` waits for the
-//! multicasts of all members.
+//! `send`, `waiting` and `ledger` are the send side, and `acks` and `responses` are the receive side.
+//! `flush` waits for the multicasts of all members.
 
 mod acks;
 mod addressees;
 mod consumption;
 mod coverage;
 mod flush;
+mod forgotten;
 mod jgroups;
 mod lane;
+mod ledger;
 mod losses;
 mod probes;
 mod readership;
-mod reports;
+mod responses;
 mod send;
 #[cfg(test)]
 mod tests;
@@ -71,6 +73,8 @@ const MAX_SHORT_IDS: usize = 8192;
 const REMIND: TimerKey = TimerKey(u64::MAX);
 /// Timer for notifying senders of messages that have arrived and wait for the application.
 const ARRIVAL_NOTICE: TimerKey = TimerKey(u64::MAX - 2);
+/// Timer for sending the responses that no end of a turn has sent.
+const SEND_RESPONSES: TimerKey = TimerKey(u64::MAX - 3);
 
 /// The RSVP layer.
 #[derive(Debug, Default)]
@@ -90,14 +94,13 @@ pub struct Rsvp {
     with_short_id: BTreeSet<u64>,
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
-    /// Members that failed to handle or missed a message, and that no outcome has reported to a
-    /// caller yet, for example because the send had timed out. The next send at level `OnDeliver`,
-    /// or multicast at `OnContiguous`, that such a member acknowledges lists it as failed.
-    unreported_failures: BTreeSet<Uuid>,
-    reports: reports::FailureReports,
+    ledger: ledger::Ledger,
     /// The view and sequencer, which determine the earlier messages that an acknowledgement covers.
     streams: StreamState,
     acks: PendingAcks,
+    responses: responses::Responses,
+    /// Whether [`Protocol::end_turn`] is running, and so will send the responses.
+    is_ending_turn: bool,
     flushes: Flushes,
     losses: losses::Losses,
     /// The probes that have arrived in this turn, with their senders.
@@ -152,6 +155,7 @@ impl Protocol for Rsvp {
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         self.streams.note_sent(msg);
+        self.record_sent(msg, cx);
         let asked = msg.sync.take().map(|s| *s).or_else(|| self.request_from_flags(msg, cx.now));
         match asked {
             Some(request) => self.begin(msg, request, cx),
@@ -171,16 +175,23 @@ impl Protocol for Rsvp {
         }
     }
 
-    fn run_down(&mut self, _run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+    fn run_down(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         // A run contains no synchronous messages.
+        self.record_sent_run(run);
         RunFlow::Pass
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        if batch.multicast && batch.src != cx.local() {
+            self.ledger.record_arrival(batch.src);
+        }
         self.receive(batch, cx);
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if run.is_multicast() && run.src != cx.local() {
+            self.ledger.record_arrival(run.src);
+        }
         self.track_run(run, cx)
     }
 
@@ -190,7 +201,8 @@ impl Protocol for Rsvp {
                 self.streams.install(view, cx);
                 self.forget_departed(view);
                 self.losses.forget_departed(view);
-                self.reports.forget_departed(view);
+                self.responses.forget_departed(view);
+                self.ledger.install(view, cx.local());
                 self.install(view, cx);
                 self.install_flush_view(view, cx);
             }
@@ -201,22 +213,8 @@ impl Protocol for Rsvp {
                 self.flush(*op, *until, *awaits_consumption, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Ack(AckEvent::OutcomeDiscarded(op))) => {
-                for (kind, member) in self.reports.take(*op) {
-                    match kind {
-                        reports::OperationKind::Send => self.unreported_failures.extend([member]),
-                        reports::OperationKind::Flush => self.flushes.report_again(member),
-                    }
-                }
-                return Flow::Stop;
-            }
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
-            }
-            (Dir::Up, Event::Ack(AckEvent::Dropped { from, message, ordered })) => {
-                let message = Message::from((**message).clone());
-                self.acks.dropped.push((*from, Message { ordered: ordered.clone(), ..message }));
-                return Flow::Stop;
             }
             (Dir::Up, Event::Ack(AckEvent::MissedOrdered(of, n))) => self.record_loss(*of, *n, cx),
             (Dir::Up, Event::Ack(AckEvent::ReceiptConfirmed { id, by })) => {
@@ -232,6 +230,7 @@ impl Protocol for Rsvp {
             // that follow it, one for each operation.
             (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
+                self.send_responses(cx);
                 self.disconnect(cx);
                 self.close_flushes(cx);
             }
@@ -250,6 +249,7 @@ impl Protocol for Rsvp {
             REMIND => self.repeat(cx),
             FLUSH => self.advance_flushes(cx),
             ARRIVAL_NOTICE => self.send_arrival_notices(cx),
+            SEND_RESPONSES => self.send_responses(cx),
             TimerKey(id) => self.expire(id, cx),
         }
     }
@@ -259,9 +259,6 @@ impl Protocol for Rsvp {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        if !self.acks.dropped.is_empty() {
-            self.fail_dropped(cx);
-        }
         if !self.acks.acked_in_window.is_empty() {
             cx.mark(Mark::EarlyAckForgotten);
             self.acks.acked_in_window.clear();
@@ -272,10 +269,13 @@ impl Protocol for Rsvp {
             cx.mark_if(Mark::FlushUnansweredAfterLeave, || self.flushes.has_targets());
             return;
         }
+        self.is_ending_turn = true;
         self.acknowledge_ready(cx);
         self.reply_to_probes(cx);
         self.reply_to_seqno_requests(cx);
         self.reply_to_targets(cx);
+        self.send_responses(cx);
+        self.is_ending_turn = false;
     }
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
@@ -299,6 +299,8 @@ impl Protocol for Rsvp {
         out("pending_rsvp_requests", self.syncs.len() as u64);
         out("syncs", self.last_id);
         self.counters.inspect(out);
+        out("tracked_streams", self.ledger.stream_count() as u64);
+        self.responses.inspect(out);
         self.acks.inspect(out);
         self.flushes.inspect(out);
     }
@@ -318,11 +320,11 @@ impl Protocol for Rsvp {
         }
         self.flushes.check_invariants(check);
         self.acks.check_invariants(check);
+        self.responses.check_invariants(check);
         if check.is_at_rest() {
             check.empty(self.syncs.len(), "synchronous sends");
             check.empty(self.queued.len(), "queued copies");
             check.empty(self.probes.len(), "probes");
-            check.only_members(&self.unreported_failures, "the unreported failures");
             self.losses.check_invariants(check);
         }
     }

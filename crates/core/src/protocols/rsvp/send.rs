@@ -2,12 +2,14 @@
 
 use super::addressees::{Addressees, Status};
 use super::jgroups::{RECEIPT, ShortId, uses_envelope};
+use super::ledger::Stream;
 use super::probes::SyncMulticast;
 use super::waiting::{PendingSync, Phase};
-use super::{REMIND, Rsvp};
+use super::{REMIND, Rsvp, lane};
 use crate::stack::app::SyncEnd;
 use crate::stack::size::first_fragment_len;
 use crate::types::capabilities;
+use crate::types::incident::Incidents;
 use crate::types::send::SyncRequest;
 use crate::wire::envelope::{AckRequest, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -94,7 +96,24 @@ impl Rsvp {
 
         let phase = Phase::Queued { copies: if is_subset { subset.len() } else { 1 } };
         let repeat_at = cx.now + self.config.resend_interval;
-        let sync = PendingSync { phase, addressees, token, level, until, repeat_at, multicast };
+        let route = self.route_of(msg, cx).unwrap_or(lane::RAW);
+        for &member in &subset {
+            self.ledger.record_sent(Stream { route, dest: Some(member) });
+        }
+        let mut sync = PendingSync {
+            phase,
+            addressees,
+            token,
+            level,
+            until,
+            repeat_at,
+            multicast,
+            route,
+            position: self.ledger.tick(),
+            incidents: Incidents::default(),
+            accounted: Incidents::default(),
+        };
+        sync.begin_incidents(&mut self.ledger);
         self.syncs.insert(id, sync);
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);

@@ -11,7 +11,7 @@ use crate::testing::cluster::{Cluster, rgroups_uuid};
 use crate::testing::test_stack::{TestStack, id, view};
 use crate::types::message::receipt_request_header;
 use crate::types::send;
-use crate::wire::envelope::{AckResult, Extension};
+use crate::wire::envelope::{AckEntry, AckList, AckResult, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::route::{Route, RouteFrame, RouteKind};
 use crate::wire::{Address, Body, Flags, Header};
@@ -669,4 +669,74 @@ fn reordered_unicast_does_not_release_the_ack_of_a_later_one() {
         c.step();
     }
     assert_eq!(c.outcome(0, last).map(|o| &o.acknowledged[..]), Some(&[c.id(1)][..]));
+}
+
+#[test]
+fn responses_of_one_turn_share_a_message() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    let ops: Vec<_> =
+        (0..100).map(|_| send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver))).collect();
+    c.step();
+    c.resume(1);
+    c.step();
+    assert!(ops.iter().all(|op| c.outcome(0, *op).is_some_and(|o| o.acknowledged.len() == 2)));
+    assert_eq!(c.gauge(1, "RSVP", "acks_sent"), 100);
+    assert_eq!(c.gauge(1, "RSVP", "ack_messages_sent"), 1);
+}
+
+/// Passes a response of member 1 to member 0.
+fn respond(c: &mut Cluster, list: AckList) {
+    let response = wire::Message::unicast(c.id(0), Body::Empty).into_control();
+    c.send(1, response.with_extension(Extension::Acks(Box::new(list))));
+    c.step();
+}
+
+/// Returns the members of the incidents that a confirmation on `topic` gets.
+fn confirm(c: &mut Cluster, topic: &str) -> Vec<Uuid> {
+    let op = send(c, topic_message(topic), sync(SyncLevel::OnDeliver));
+    c.step();
+    let outcome = c.outcome(0, op).expect("the send has completed");
+    outcome.incidents.iter().map(|incident| incident.member).collect()
+}
+
+#[test]
+fn range_of_all_ids_costs_only_the_pending_sends() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    let all = AckEntry::Results { first: 0, last: u64::MAX, result: AckResult::Acknowledged };
+    respond(&mut c, AckList { reunited_in: 0, entries: [all].into() });
+    assert_eq!(c.outcome(0, op).map(|o| o.acknowledged.len()), Some(2));
+}
+
+#[test]
+fn loss_and_unnoticed_separation_concern_the_routes_with_unconfirmed_messages() {
+    let loss = AckList { reunited_in: 0, entries: [AckEntry::Loss { multicast: true }].into() };
+    for list in [loss, AckList { reunited_in: 99, entries: Vec::new() }] {
+        let mut c = cluster(2);
+        assert_eq!(confirm(&mut c, "confirmed"), []);
+        c.send(0, topic_message("open"));
+        c.step();
+        respond(&mut c, list);
+        assert_eq!(confirm(&mut c, "confirmed"), []);
+        assert_eq!(confirm(&mut c, "new"), []);
+        assert_eq!(confirm(&mut c, "open"), [c.id(1)]);
+    }
+}
+
+#[test]
+fn forgotten_routes_err_towards_failure_and_new_ones_do_not() {
+    let mut c = cluster(2);
+    for n in 0..1000 {
+        c.send(0, topic_message(&alloc::format!("topic {n}")));
+        c.step();
+    }
+    assert!(c.gauge(0, "RSVP", "tracked_streams") <= 256);
+    respond(&mut c, AckList { reunited_in: 99, entries: Vec::new() });
+    for n in [0, 500, 999] {
+        assert_eq!(confirm(&mut c, &alloc::format!("topic {n}")), [c.id(1)]);
+    }
+    assert_eq!(confirm(&mut c, "new"), []);
 }

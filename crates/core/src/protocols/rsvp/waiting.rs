@@ -2,12 +2,13 @@
 
 use super::addressees::{Addressees, Status};
 use super::jgroups::{RECEIPT, ShortId};
+use super::ledger::{Ledger, Stream};
 use super::probes::SyncMulticast;
-use super::reports::OperationKind;
 use super::{MAX_SHORT_IDS, REMIND, Rsvp};
-use crate::stack::app::SyncEnd;
+use crate::stack::app::{SyncEnd, SyncOutcome};
 use crate::types::capabilities;
-use crate::wire::envelope::AckResult;
+use crate::types::incident::{Cause, Incident, Incidents, Scope};
+use crate::wire::envelope::{AckEntry, AckList, AckResult};
 use crate::{
     AckEvent, Cx, Dir, FlowEvent, Mark, OpId, SendRefusal, SendToken, SyncLevel, Time, TimerKey,
     Trace, Uuid, ViewChange, Withdrawal,
@@ -29,6 +30,13 @@ pub(super) struct PendingSync {
     /// When the silent addressees are next reminded.
     pub(super) repeat_at: Time,
     pub(super) multicast: Option<SyncMulticast>,
+    /// The hash of the route.
+    pub(super) route: u64,
+    /// The position of the message in the [`Ledger`].
+    pub(super) position: u64,
+    /// See [`SyncOutcome`].
+    pub(super) incidents: Incidents,
+    pub(super) accounted: Incidents,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +58,73 @@ impl PendingSync {
 
     fn op(&self) -> Option<OpId> {
         self.token.as_ref().and_then(SendToken::op)
+    }
+
+    /// Returns the stream in which the message travels to `member`.
+    fn stream(&self, member: Uuid) -> Stream {
+        let dest = if self.multicast.is_some() { None } else { Some(member) };
+        Stream { route: self.route, dest }
+    }
+
+    /// Returns the streams in which the message travels.
+    fn streams(&self) -> impl Iterator<Item = Stream> + use<'_> {
+        let multicasts = self.multicast.map(|_| Stream { route: self.route, dest: None });
+        let receivers = if multicasts.is_some() { &[] } else { self.addressees.members() };
+        multicasts.into_iter().chain(receivers.iter().map(|member| self.stream(*member)))
+    }
+
+    /// Adds the incidents that are known when the wait begins.
+    pub(super) fn begin_incidents(&mut self, ledger: &mut Ledger) {
+        if self.level != SyncLevel::OnReceive {
+            self.incidents = self.incidents_with(ledger, |_| true);
+        }
+    }
+
+    /// Adds the incidents of a member that has just answered.
+    fn add_incidents_of(&mut self, member: Uuid, ledger: &mut Ledger) {
+        let known = ledger.incidents(self.stream(member));
+        if self.level != SyncLevel::OnReceive && !self.incidents.has_all(known) {
+            self.incidents.add(&known.filter(|incident| incident.member == member));
+        }
+    }
+
+    /// Returns the incidents so far, and those of the message's streams that `applies` accepts.
+    fn incidents_with(
+        &self,
+        ledger: &mut Ledger,
+        applies: impl Fn(&Incident) -> bool,
+    ) -> Incidents {
+        let mut incidents = self.incidents.clone();
+        for stream in self.streams() {
+            let known = ledger.incidents(stream);
+            if !incidents.has_all(known) {
+                incidents.add(&known.filter(&applies));
+            }
+        }
+        incidents
+    }
+
+    /// Enters the end of the wait in the ledger, and completes the incidents.
+    fn end_incidents(&mut self, end: SyncEnd, ledger: &mut Ledger) {
+        if self.level == SyncLevel::OnReceive {
+            return;
+        }
+        if end == SyncEnd::Complete {
+            self.streams().for_each(|stream| ledger.confirm(stream, self.position, self.level));
+        }
+        let incidents =
+            self.incidents_with(ledger, |incident| self.addressees.admits_late(incident));
+        // No subscription has missed anything at a member that has none.
+        let is_harmless = |incident: &Incident| {
+            incident.cause == Cause::Separated
+                && self.addressees.status(incident.member) == Some(Status::NotSubscribed)
+        };
+        let is_covered = |incident: &Incident| {
+            self.level == SyncLevel::OnDeliver || incident.cause != Cause::LeftUnread
+        };
+        self.incidents =
+            incidents.filter(|incident| is_covered(incident) && !is_harmless(incident));
+        self.accounted.add(&incidents.filter(is_harmless));
     }
 
     /// Returns whether a probe could still show that a member has missed the message.
@@ -95,6 +170,47 @@ impl Counters {
 }
 
 impl Rsvp {
+    /// Handles the responses that `by` has sent in one message.
+    pub(super) fn handle_responses(&mut self, by: Uuid, list: &AckList, cx: &mut Cx<'_>) {
+        if !cx.is_member(by) {
+            return;
+        }
+        self.ledger.learn_of_reunion(by, list.reunited_in);
+        for entry in &list.entries {
+            self.handle_response(by, *entry, cx);
+        }
+    }
+
+    pub(super) fn handle_response(&mut self, by: Uuid, entry: AckEntry, cx: &mut Cx<'_>) {
+        match entry {
+            AckEntry::Results { first, last, result } => {
+                let mut from = first;
+                while let Some(&id) = self.syncs.next_key(&from).filter(|id| **id <= last) {
+                    self.acknowledged(by, id, result, cx);
+                    from = id + 1;
+                }
+                self.counters.acks_ignored += u64::from(from == first);
+            }
+            AckEntry::Failure { id: Some(id), .. } if self.is_awaited(by, id) => {
+                self.acknowledged(by, id, AckResult::Failed, cx);
+            }
+            AckEntry::Failure { route, multicast, .. } => {
+                self.counters.failures_reported += 1;
+                let dest = if multicast { None } else { Some(by) };
+                self.ledger.record_failure(Stream { route, dest }, by);
+            }
+            AckEntry::Loss { multicast } => {
+                self.counters.failures_reported += 1;
+                let scope = if multicast { Scope::Multicasts } else { Scope::Unicasts };
+                self.ledger.record_loss(by, scope);
+            }
+        }
+    }
+
+    fn is_awaited(&mut self, member: Uuid, id: u64) -> bool {
+        self.syncs.get_mut(&id).is_some_and(|sync| sync.addressees.awaited_mut(member).is_some())
+    }
+
     /// Handles the response of `by` to the send `id`.
     pub(super) fn acknowledged(&mut self, by: Uuid, id: u64, result: AckResult, cx: &mut Cx<'_>) {
         let new = match result {
@@ -104,32 +220,28 @@ impl Rsvp {
             AckResult::Failed | AckResult::Missed => Status::Failed,
         };
         self.counters.acks_received += 1;
-        if let Some(sync) = self.syncs.get_mut(&id)
-            && let Some(status) = sync.addressees.awaited_mut(by)
-        {
-            *status = new;
-            if new == Status::Failed {
-                self.counters.failures_reported += 1;
-                if sync.token.is_none() {
-                    self.unreported_failures.insert(by);
-                }
-            }
-            if !matches!(result, AckResult::Received | AckResult::Missed) {
-                // The failure may be a missed multicast, which `OnContiguous` covers too.
-                let reports_earlier = sync.level == SyncLevel::OnDeliver
-                    || (sync.level == SyncLevel::OnContiguous && sync.multicast.is_some());
-                if reports_earlier && sync.token.is_some() && self.unreported_failures.remove(&by) {
-                    *status = Status::Failed;
-                }
-                cx.trace(|| Trace::RsvpAcked { by, id });
-            }
-            return self.finish_if_complete(id, cx);
+        let Some(sync) = self.syncs.get_mut(&id) else {
+            self.counters.acks_ignored += 1;
+            return;
+        };
+        let Some(status) = sync.addressees.awaited_mut(by) else {
+            self.counters.acks_ignored += 1;
+            return;
+        };
+        *status = new;
+        if new != Status::Received {
+            // A member reports in order, so all that it has reported so far precedes this message.
+            sync.add_incidents_of(by, &mut self.ledger);
         }
-        self.counters.acks_ignored += 1;
-        if result == AckResult::Failed {
+        if new == Status::Failed {
             self.counters.failures_reported += 1;
-            self.unreported_failures.insert(by);
+            let incident = self.ledger.record_failure(sync.stream(by), by);
+            sync.accounted.add(&incident.into());
         }
+        if !matches!(result, AckResult::Received | AckResult::Missed) {
+            cx.trace(|| Trace::RsvpAcked { by, id });
+        }
+        self.finish_if_complete(id, cx);
     }
 
     /// Handles a response with JGroups' RSVP header.
@@ -233,6 +345,9 @@ impl Rsvp {
             end = SyncEnd::Complete;
         }
         self.counters.end(end);
+        sync.end_incidents(end, &mut self.ledger);
+        let incidents = mem::take(&mut sync.incidents);
+        let accounted = mem::take(&mut sync.accounted);
         let token = sync.token.take();
         let is_unreported = token.is_none() || end == SyncEnd::Abandoned;
         if is_unreported && end != SyncEnd::Closed && sync.may_be_missed() {
@@ -242,12 +357,7 @@ impl Rsvp {
         }
         let Some(token) = token else { return };
         let outcome = sync.addressees.into_outcome(end);
-        if is_unreported {
-            self.unreported_failures.extend(&outcome.failed);
-        } else if let Some(op) = token.op() {
-            self.reports.record(op, OperationKind::Send, &outcome.failed);
-        }
-        cx.resolve_sync(token, outcome);
+        cx.resolve_sync(token, SyncOutcome { incidents, accounted, ..outcome });
     }
 
     pub(super) fn remove(&mut self, id: u64, cx: &mut Cx<'_>) -> Option<PendingSync> {
@@ -292,7 +402,6 @@ impl Rsvp {
     /// Stops waiting for members that left. Joining members are never awaited.
     #[cold]
     pub(super) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
-        self.unreported_failures.retain(|m| view.contains(*m));
         self.jgroups.install(view);
         for id in self.pending_ids() {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };

@@ -8,6 +8,7 @@ use super::ordering::{end_of_term, view_number};
 use super::seen::DeliveredSeqnos;
 use super::{Sequencer, is_non_final_fragment};
 use crate::protocols::gms::is_synchronous;
+use crate::stack::tombstone;
 use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
@@ -263,9 +264,10 @@ impl Sequencer {
     /// Takes the ordered messages out of a batch of multicasts, and delivers or holds them.
     pub(super) fn receive_ordered(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
+        let is_sequencer = self.sequencer() == Some(src);
         let is_ordered = |m: &Message| {
-            !super::bypasses_order(m)
-                && matches!(m.headers.get(ProtId::SEQUENCER), Some(Header::Sequencer(_)))
+            let has_header = matches!(m.headers.get(ProtId::SEQUENCER), Some(Header::Sequencer(_)));
+            !super::bypasses_order(m) && (has_header || (m.is_tombstone && is_sequencer))
         };
         let mut ordered: Vec<Message> = match batch.messages().iter().all(is_ordered) {
             true => batch.take_all(),
@@ -290,7 +292,6 @@ impl Sequencer {
         if ordered.is_empty() {
             return;
         }
-        let is_sequencer = self.sequencer() == Some(src);
         // A JGroups sequencer that this view replaced may have ordered these messages before it
         // installed the view. Other members deliver such messages, so this member does too.
         let late = !capabilities::is_rgroups(src) && self.delivering.former.contains(&src);
@@ -422,6 +423,14 @@ impl Sequencer {
         if self.delivering.is_waiting_for_view() && self.sequencer() == Some(src) {
             return self.delivering.awaiting_joiner_view.push(m);
         }
+        if m.is_tombstone && origin(src, &m).is_none() {
+            // Its author is unknown, so it stands for a message of the sequencer.
+            m.headers.remove(ProtId::SEQUENCER);
+            if let Some(batch) = pending.push(src, m, remaining) {
+                self.uniform.deliver(batch, cx);
+            }
+            return;
+        }
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
         let SequencerHeader { kind, seqno, flush_ack } = *h;
         let receipt = m.receipt;
@@ -442,6 +451,9 @@ impl Sequencer {
                 Some((sender, inner)) => {
                     let mut inner = Message::from(inner);
                     inner.receipt = self.receipt(src, sender, receipt);
+                    if m.is_tombstone {
+                        tombstone::make(sender, &mut inner);
+                    }
                     (sender, inner)
                 }
                 None => return reject(src, receipt, DropReason::Malformed, cx),

@@ -197,6 +197,7 @@ impl FetchedStateFilter {
                 _ if route_kind(src, m).is_some_and(|kind| kind != RouteKind::Method) => {
                     return true;
                 }
+                _ if m.is_tombstone => return true,
                 Inclusion::Later => return true,
                 Inclusion::Included => (Hints::IN_STATE, Disposition::Handled),
                 Inclusion::Missing => {

@@ -112,11 +112,12 @@ impl Load {
 
     /// Sends a synchronous multicast and flushes, to confirm that the group works after the faults.
     pub(super) async fn confirm(&self) {
-        // This flush collects the failures of temporary subscriptions, which are reported once.
-        self.flush(CONFIRM_TIMEOUT).await;
-        let send = Send { size: 100, level: Some(Level::Deliver), ..Send::default() };
-        self.send(None, send, CONFIRM_TIMEOUT).await;
-        self.flush(CONFIRM_TIMEOUT).await;
+        // The first round reports the separations, and the failures of temporary subscriptions.
+        for _ in 0..2 {
+            let send = Send { size: 100, level: Some(Level::Deliver), ..Send::default() };
+            self.send(None, send, CONFIRM_TIMEOUT).await;
+            self.flush(CONFIRM_TIMEOUT).await;
+        }
     }
 
     async fn send(&self, to: Option<Address>, send: Send, timeout: Duration) {

@@ -8,7 +8,6 @@
 
 mod backlog_index;
 mod cohort;
-mod early_gaps;
 mod held_credit;
 mod inbox;
 mod item;

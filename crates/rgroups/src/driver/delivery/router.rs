@@ -1,6 +1,5 @@
 //! Passes delivered messages to the queues of their routes.
 
-use super::early_gaps::EarlyGaps;
 use super::item::Item;
 use crate::Address;
 use crate::copier::COPY_BELOW;
@@ -41,7 +40,6 @@ pub(crate) struct Router {
     pub(crate) released: Vec<Consumed>,
     /// The control messages of this turn, with their senders.
     pub(crate) controls: Vec<(Uuid, RouteControl)>,
-    pub(crate) early_gaps: EarlyGaps,
     /// Whether receive buffers have held messages of named routes.
     has_named_routes: bool,
     /// The arrival time and the route of the batch that is being delivered, and the readers to wake
@@ -63,7 +61,6 @@ impl Router {
             events: Vec::new(),
             released: Vec::new(),
             controls: Vec::new(),
-            early_gaps: EarlyGaps::default(),
             has_named_routes: false,
             now: Time::ZERO,
             key: Vec::new(),
@@ -81,34 +78,8 @@ impl Router {
     pub(crate) fn deliver(&mut self, now: Time, batch: MessageBatch, stats: &mut Stats) {
         self.now = now;
         if self.drops_others && batch.sender() != self.shared.local.0 {
-            self.release(&batch, Disposition::Failed);
-        } else if self.early_gaps.may_affect(&batch) {
-            self.split_at_gaps(batch.into_list(), stats);
-        } else {
-            self.deliver_contiguous(batch, stats);
+            return self.release(&batch, Disposition::Failed);
         }
-    }
-
-    #[cold]
-    fn split_at_gaps(&mut self, list: MessageList, stats: &mut Stats) {
-        let MessageList { from, multicast, messages } = list;
-        let mut rest = messages.into_iter().peekable();
-        let mut part = Vec::new();
-        while let Some(message) = rest.next() {
-            let gaps = self.early_gaps.gaps_after(from, &message, rest.peek());
-            part.push(message);
-            if !gaps.is_empty() || rest.peek().is_none() {
-                let list = MessageList { from, multicast, messages: std::mem::take(&mut part) };
-                self.deliver_contiguous(MessageBatch::List(list), stats);
-            }
-            for gap in &gaps {
-                self.shared.routes.report_gap(gap);
-            }
-        }
-    }
-
-    #[inline]
-    fn deliver_contiguous(&mut self, batch: MessageBatch, stats: &mut Stats) {
         let from = batch.sender();
         let is_routed = match &batch {
             MessageBatch::Run(run) => {

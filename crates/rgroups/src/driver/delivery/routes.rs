@@ -210,10 +210,18 @@ impl Routes {
     /// Appends a gap to every subscription.
     #[cold]
     pub(crate) fn report_gap(&self, gap: &Gap) {
-        let is_subscription =
-            |route: &Route| route.is(RouteKind::Topic) || route.is(RouteKind::Fork);
-        for inbox in self.select(is_subscription) {
+        for inbox in self.select(has_gaps) {
             inbox.push([Item::Gap(gap.clone())]);
+        }
+    }
+
+    /// Appends a gap to the subscriptions of `route`.
+    #[cold]
+    pub(crate) fn report_gap_on(&self, route: &Route, gap: &Gap) {
+        if has_gaps(route) {
+            for inbox in self.inboxes_of(route.key()) {
+                inbox.push([Item::Gap(gap.clone())]);
+            }
         }
     }
 
@@ -233,4 +241,9 @@ impl Routes {
         self.lock().is_closed = true;
         self.select(|_| true).iter().for_each(|inbox| inbox.end());
     }
+}
+
+/// Returns whether the readers of `route` are subscriptions, which yield gaps.
+fn has_gaps(route: &Route) -> bool {
+    route.is(RouteKind::Topic) || route.is(RouteKind::Fork)
 }

@@ -633,9 +633,12 @@ impl Member {
                 report::may_have_no_rsvp(&self.shared, Address(member));
             }
             AppEvent::Blocked { by, since, .. } => self.blocked(now, by, None, since),
-            AppEvent::Dropped { from } => {
-                self.router.early_gaps.record(from, self.node.stack());
-                self.shared.routes.report_gap(&Gap::Dropped { from: Address(from) })
+            AppEvent::Dropped { from, route } => {
+                let gap = Gap::Dropped { from: Address(from) };
+                match route {
+                    Some(route) => self.shared.routes.report_gap_on(&route, &gap),
+                    None => self.shared.routes.report_gap(&gap),
+                }
             }
             AppEvent::Rejoining { reason } => {
                 self.reporter.is_rejoining = true;
@@ -768,7 +771,6 @@ impl Member {
         self.budget.check(&self.shared, &self.node);
         self.shared.commands.install(v);
         self.backpressure.install(now, v);
-        self.router.early_gaps.install(v);
         self.max.clear();
         self.dirty_queues.push(QueueId::Multicast);
 

@@ -54,6 +54,7 @@ use futures_sink::Sink;
 use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{self, Body};
 
+use crate::channel::cursor::Cursor;
 use crate::codec::{Cbor, Encoder};
 use crate::driver::delivery::{Inbox, Routes};
 use crate::log::log;
@@ -65,6 +66,9 @@ type Publishing = Pin<Box<dyn Future<Output = Result<(), TopicError>> + Send>>;
 
 /// A handle to a topic whose messages are of type `T`. Created by [`Channel::topic`].
 ///
+/// Each handle [reports the failures](SyncOutcome#earlier-messages) of earlier messages once, so
+/// concurrent batches each need their own.
+///
 /// It is also a [`Sink`], whose flush completes when flow control has accepted the messages.
 pub struct Topic<T, C = Cbor> {
     channel: Channel,
@@ -72,6 +76,7 @@ pub struct Topic<T, C = Cbor> {
     route: Route,
     echo: bool,
     headers: Headers,
+    cursor: Cursor,
     /// The message that the sink is sending. The mutex only makes the handle `Sync`.
     sending: Mutex<Option<Publishing>>,
     types: PhantomData<fn(T) -> (T, C)>,
@@ -149,10 +154,12 @@ impl Channel {
     /// Returns a handle to the topic called `name`. Nothing is sent. See the
     /// [module documentation](crate::topic).
     pub fn topic<T>(&self, name: &str) -> Topic<T> {
+        let route = Route::new(RouteKind::Topic, name);
         Topic {
-            channel: self.clone(),
+            channel: self.clone_without_cursor(),
             name: name.into(),
-            route: Route::new(RouteKind::Topic, name),
+            cursor: self.shared().reported_incidents.cursor(&route),
+            route,
             echo: true,
             headers: Headers::new(),
             sending: Mutex::new(None),
@@ -164,7 +171,8 @@ impl Channel {
 impl<T, C> Topic<T, C> {
     fn duplicate<D>(&self) -> Topic<T, D> {
         Topic {
-            channel: self.channel.clone(),
+            channel: self.channel.clone_without_cursor(),
+            cursor: self.cursor.clone(),
             name: Arc::clone(&self.name),
             route: self.route.clone(),
             echo: self.echo,
@@ -255,7 +263,8 @@ impl<T, C: Encoder<T>> Topic<T, C> {
     ///
     /// This includes this member's own subscriptions, so another task must read them, or the handle
     /// must have no [echo](Topic::echo). A member without a subscription is listed in
-    /// [`SyncOutcome::not_subscribed`].
+    /// [`SyncOutcome::not_subscribed`]. The outcome also lists the members that have failed or missed
+    /// [earlier messages](SyncOutcome#earlier-messages), unless this handle has reported that before.
     ///
     /// # Errors
     /// Returns the errors of [`Topic::publish`]. Missing acknowledgements are not an error; use
@@ -279,11 +288,12 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         value: &T,
         options: AckOptions,
     ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
-        let Self { channel, route, .. } = self;
+        let Self { channel, route, cursor, .. } = self;
         let frame = self.frame(value);
         async move {
             let frame = coop::charge_error(frame).await?;
-            Ok(channel.send_synchronously(message(frame), route, options).await?)
+            let result = channel.send_synchronously(message(frame), route, options).await?;
+            Ok(channel.outcome(result, route, cursor)?)
         }
     }
 
@@ -296,6 +306,7 @@ impl<T, C: Encoder<T>> Topic<T, C> {
             let reason = format!("the name is longer than {MAX_NAME} bytes");
             return Err(TopicError::Encode { topic: topic(), reason });
         }
+        self.cursor.note_send();
         let headers = self.headers.with_trace_context().encode();
         let start =
             RouteFrame { route: self.route.key(), echo: self.echo, headers: &headers, body: &[] };
@@ -339,7 +350,7 @@ impl<T, C: Encoder<T>> Sink<T> for Topic<T, C> {
     fn start_send(self: Pin<&mut Self>, value: T) -> Result<(), TopicError> {
         let this = self.get_mut();
         let frame = this.frame(&value);
-        let channel = this.channel.clone();
+        let channel = this.channel.clone_without_cursor();
         let route = this.route.clone();
         this.sending =
             Mutex::new(Some(Box::pin(async move { send(&channel, &route, frame).await })));

@@ -225,7 +225,7 @@ impl App {
         let payload = self.begin(channel, Route::Topic(topic), Kind::Publish, self.pick_size());
         let (level, call) = match self.below(8) {
             0 => (SyncLevel::OnReceive, None),
-            1 => (SyncLevel::OnContiguous, None),
+            1 => (SyncLevel::OnContiguous, Some(self.begin_sync(Some(payload.0)))),
             _ => (SyncLevel::OnDeliver, Some(self.begin_sync(Some(payload.0)))),
         };
         let options = AckOptions::default().with_level(level).with_timeout(secs(30));
@@ -242,6 +242,8 @@ impl App {
             }
         }
         if let Some(call) = call {
+            self.shared().history.sync_calls[call].awaits_consumption =
+                level == SyncLevel::OnDeliver;
             self.end_sync(channel, call, outcome);
         }
     }
@@ -258,7 +260,15 @@ impl App {
     fn begin_sync(&self, message: Option<MessageId>) -> usize {
         let start = self.now();
         let calls = &mut self.shared().history.sync_calls;
-        calls.push(SyncCall { caller: self.index, message, start, end: NEVER, result: None });
+        let (caller, end) = (self.index, NEVER);
+        calls.push(SyncCall {
+            caller,
+            message,
+            awaits_consumption: true,
+            start,
+            end,
+            result: None,
+        });
         calls.len() - 1
     }
 

@@ -150,12 +150,13 @@ impl fmt::Display for Reader {
     }
 }
 
-/// A `publish_and_wait` at `OnDeliver`, or a flush.
+/// A `publish_and_wait` that covers earlier messages, or a flush.
 #[derive(Debug)]
 pub(super) struct SyncCall {
     pub(super) caller: usize,
     /// `None` for a flush.
     pub(super) message: Option<MessageId>,
+    pub(super) awaits_consumption: bool,
     pub(super) start: Time,
     pub(super) end: Time,
     /// The outcome, and the caller's view at `end`.

@@ -37,7 +37,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             check_backlog(history, reader, report);
         }
     }
-    for call in &history.sync_calls {
+    for call in history.sync_calls.iter().filter(|call| call.awaits_consumption) {
         check_acknowledgement(history, call, report);
         for reader in &history.readers {
             check_earlier_messages(history, call, reader, report);
@@ -327,7 +327,6 @@ fn check_earlier_messages(
             report.count(rule);
         } else if was_subscribed(history, reader, message, call.end) {
             let consumed = reader.consumed.get(&message.id).copied().unwrap_or(NEVER);
-            // Limit: failures are reported once.
             let is_reported =
                 consumed == NEVER && has_earlier_report(history, call, reader, message);
             report.expect(rule, is_reported, || {
@@ -337,21 +336,21 @@ fn check_earlier_messages(
     }
 }
 
-/// Returns whether another call like `call` may have received the failure of `message`.
+/// Returns whether an earlier call has reported the failure of `message`. Each `publish_and_wait` uses a
+/// new handle, and a task uses one handle for its flushes.
 fn has_earlier_report(
     history: &History,
     call: &SyncCall,
     reader: &Reader,
     message: &Message,
 ) -> bool {
+    let reported_by = if call.message.is_some() { call.start } else { call.end };
     history.sync_calls.iter().any(|other| {
         other.caller == call.caller
-            && other.start < call.end
-            && other.end > message.start
+            && (message.start..reported_by).contains(&other.end)
             && route_of(history, other) == route_of(history, call)
-            && other.result.as_ref().is_none_or(|(outcome, _)| {
-                history.is_listed(reader.member, &outcome.failed)
-                    || history.is_listed(reader.member, &outcome.missing)
+            && other.result.as_ref().is_some_and(|(outcome, _)| {
+                outcome.is_complete() && history.is_listed(reader.member, &outcome.failed)
             })
     })
 }

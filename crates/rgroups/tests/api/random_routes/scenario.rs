@@ -340,9 +340,10 @@ impl Run {
         }
         // The first flush awaits the requests and the second their replies. Both may report failures.
         let app = self.pick_member();
+        let channel = app.channel();
         let mut outcome = None;
         for _ in 0..3 {
-            outcome = app.flush(&app.channel()).await;
+            outcome = app.flush(&channel).await;
         }
         if !outcome.as_ref().is_some_and(SyncOutcome::is_success) {
             let evidence = format!("{outcome:?} {}", self.describe_stall());

@@ -3,9 +3,9 @@
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value, without_flow_control};
 use crate::simulated::{join, ms, secs, simulate, size, start, until};
-use rgroups::Config;
 use rgroups::protocol::{Batch, Cx, Interests, Protocol, ProtocolConfig, Spec, Traffic};
 use rgroups::topic::{Gap, Overflow};
+use rgroups::{Config, Message};
 use tokio::time::{sleep, timeout};
 
 #[test]
@@ -150,13 +150,13 @@ fn messages_beyond_the_inbound_limit_are_counted_in_a_gap() {
     });
 }
 
-/// Drops received multicasts of [`SIZE`] bytes or more.
+/// Drops received messages of [`SIZE`] bytes or more.
 #[derive(Debug)]
 struct SizeFilter;
 
 impl Protocol for SizeFilter {
     fn spec(&self) -> Spec {
-        let interests = Interests { up: Traffic::Multicast, ..Interests::default() };
+        let interests = Interests { up: Traffic::Both, ..Interests::default() };
         Spec { interests, ..Spec::new("SIZE_FILTER") }
     }
 
@@ -221,4 +221,48 @@ fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
             assert_eq!(Vec::from_iter(items), Vec::from_iter(expected));
         });
     }
+}
+
+#[test]
+fn dropped_message_concerns_only_its_topic() {
+    simulate(async |net| {
+        let mut plan = super::config().plan().clone();
+        let rsvp = plan.protocols.iter().position(|p| p.name() == "RSVP").unwrap();
+        plan.protocols.insert(rsvp, ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
+        let a = join(net.host("A").builder_with(super::config())).await;
+        let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
+        let mut healthy = b.topic::<String>("healthy").subscribe();
+        let mut affected = b.topic::<String>("affected").subscribe();
+        a.topic::<String>("affected").publish(&payload(0, SIZE)).await.unwrap();
+        assert_eq!(value(affected.next().await), Err(Gap::Dropped { from: a.address() }));
+        assert!(healthy.try_next().is_none());
+        drop((healthy, affected));
+
+        for (topic, failed) in [("healthy", vec![]), ("affected", vec![b.address()])] {
+            let outcome = a.topic::<String>(topic).publish_and_wait(&payload(1, 10)).await;
+            assert_eq!(outcome.unwrap().failed, failed, "{topic}");
+        }
+    });
+}
+
+#[test]
+fn dropped_unicast_is_a_gap_at_its_position() {
+    simulate(async |net| {
+        let config = Config::udp().on_top("FORK").unwrap();
+        let mut plan = config.plan().clone();
+        plan.protocols.push(ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
+        let a = join(net.host("A").builder_with(config)).await;
+        let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
+        until(|| size(&a) == 2).await;
+        let mut messages = b.fork("stack", "channel").unwrap().subscribe();
+        let fork = a.fork("stack", "channel").unwrap();
+        for sizes in [&[10][..], &[10, 10, SIZE, 10]] {
+            for size in sizes {
+                fork.send(Message::unicast(b.address(), payload(0, *size))).await.unwrap();
+            }
+            for size in sizes {
+                assert_eq!(messages.next().await.unwrap().is_err(), *size == SIZE);
+            }
+        }
+    });
 }

@@ -3,6 +3,7 @@
 //! `flow_control`, `sync_sends` and `flush` run each requirement on every kind of route that it
 //! applies to. Their `Requirements:` lines are listed in `docs/reference/verification.md`.
 
+mod batches;
 mod drain;
 mod exclusion;
 mod fan_out;

@@ -314,7 +314,9 @@ fn merge_does_not_remove_earlier_messages_from_the_state() {
             assert_eq!(value(requester.next().await), item);
         }
         requester.ack();
-        assert_eq!(a.flush(Some(secs(5))).await.unwrap().failed, []);
+        let outcome = a.flush(Some(secs(5))).await.unwrap();
+        assert_eq!(outcome.failed_earlier, []);
+        assert!(outcome.separated.contains(&c.address()));
     });
 }
 

@@ -12,10 +12,12 @@
 use super::super::syncs::SyncArrivalTracker;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
-use crate::wire::{self, Extension, SeqnoPair};
+use crate::stack::tombstone;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{self, Extension, Header, SeqnoPair};
 use crate::{
-    AckEvent, AppEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, Mark, MembershipEvent,
-    Mutant, PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
+    AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, Mark, MembershipEvent, Mutant,
+    PeerChange, StabilityEvent, StateEvent, Trace, Uuid, View, ViewChange,
 };
 use alloc::vec::Vec;
 
@@ -146,7 +148,9 @@ impl ReliableMulticast {
         if self.senders.get(&sender).is_some_and(|s| last.wrapping_sub(s.window.delivered()) > 0) {
             cx.mark(Mark::PurgedMulticastsSkipped);
             // The merged view, which reports a gap too, may arrive after the next messages.
-            cx.notify_app(AppEvent::Dropped { from: sender });
+            let mut skipped = tombstone::of_lost_multicasts();
+            skipped.headers.put(self.settings.id, Header::NakAck(NakAckHeader::Msg(last)));
+            cx.deliver_up(Batch::of(sender, skipped));
             self.set_window(sender, SeqnoPair { delivered: last, received: last }, cx);
             let mut released = Batch::new(sender, true, false);
             self.receive(&mut released, cx);

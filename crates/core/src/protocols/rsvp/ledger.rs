@@ -1,0 +1,403 @@
+//! Records, at the sender, which messages are unconfirmed and which [incidents](crate::types::incident)
+//! concern them.
+//!
+//! A failure is reported by the member at which it happened. A departure or a separation is an incident
+//! only for the streams that have messages which that member has not confirmed.
+
+use super::forgotten::ForgottenStreams;
+use crate::types::capabilities::is_visible_to;
+use crate::types::incident::{Cause, Incident, Incidents, Scope};
+use crate::{PeerChange, SyncLevel, Uuid, VecMap, ViewChange};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+/// The number of streams that are tracked exactly.
+const MAX_STREAMS: usize = if cfg!(test) { 256 } else { 131_072 };
+/// The number of former members that are remembered. Any other is taken to have missed all messages.
+const MAX_DEPARTED: usize = 256;
+
+/// This member's multicasts on one route, or its unicasts to one member on that route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stream {
+    /// The [hash](super::lane::Lane::route) of the route.
+    pub(super) route: u64,
+    pub(super) dest: Option<Uuid>,
+}
+
+impl Stream {
+    fn scope(self) -> Scope {
+        if self.dest.is_some() { Scope::Unicasts } else { Scope::Multicasts }
+    }
+
+    fn reaches(self, member: Uuid) -> bool {
+        self.dest.is_none_or(|dest| dest == member)
+    }
+}
+
+/// The progress of a stream, in readings of [`Ledger::clock`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct Record {
+    last_sent: u64,
+    /// Every addressee has confirmed the arrival of the messages up to here.
+    arrived: u64,
+    /// Every addressee has consumed them, or has reported its failure.
+    consumed: u64,
+    incidents: Incidents,
+}
+
+impl Record {
+    /// Extends the record, so that it errs towards failure for the stream of `other` too.
+    pub(super) fn absorb(&mut self, other: &Self) {
+        self.last_sent = self.last_sent.max(other.last_sent);
+        self.incidents.add(&other.incidents);
+    }
+
+    /// Returns the cause to report if `peer` leaves now.
+    fn cause_of_departure(&self, peer: &Peer) -> Option<Cause> {
+        if self.last_sent <= self.consumed.max(peer.owed_after) {
+            None
+        } else if self.last_sent <= self.arrived {
+            Some(Cause::LeftUnread)
+        } else {
+            Some(Cause::Left)
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    /// Earlier multicasts precede its join, or a flush has confirmed them.
+    owed_after: u64,
+    /// The number of the latest view in which, as far as this member knows, the two have come together.
+    together_since: u64,
+    /// The number of the latest view that this member has installed after a separation from the peer.
+    reunited_in: u64,
+    /// Its latest [failure count](crate::wire::envelope::ConsumptionStatus::failures).
+    flush_failures: u64,
+}
+
+/// An event at one member, which may be an incident for some streams.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Departure(Peer),
+    /// It stayed in this member's view, but was separated.
+    Separation(Peer),
+    /// It is back. It had been removed at this reading of the clock.
+    Return(u64),
+    /// It lacks a multicast, or a unicast, on an unknown route.
+    Loss(Peer, Scope),
+}
+
+impl Change {
+    fn cause(self, member: Uuid, scope: Scope, record: &Record) -> Option<Cause> {
+        let unconfirmed = |peer: Peer| match scope {
+            Scope::Unicasts => record.cause_of_departure(&Peer::default()),
+            Scope::Multicasts | Scope::Flushes => record.cause_of_departure(&peer),
+        };
+        match self {
+            Self::Departure(peer) => unconfirmed(peer),
+            Self::Separation(peer) => unconfirmed(peer).and(Some(Cause::Separated)),
+            Self::Return(removed) => {
+                let has_missed =
+                    record.last_sent > removed || record.incidents.may_have_departure(member);
+                has_missed.then_some(Cause::Separated)
+            }
+            Self::Loss(peer, lost) if lost == scope => unconfirmed(peer).and(Some(Cause::Failed)),
+            Self::Loss(..) => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    /// Orders the messages relative to confirmations, views and failures. It starts at 1, and advances
+    /// at each of those, but not at a message.
+    clock: u64,
+    records: BTreeMap<Stream, Record>,
+    /// The stream of the latest message, if the clock has not advanced since.
+    latest: Option<Stream>,
+    forgotten: Option<ForgottenStreams>,
+    /// The multicasts of all senders, as far as flushes are concerned. `last_sent` is unused.
+    flushes: Record,
+    /// The last two other members from which a multicast has arrived, and when.
+    arrivals: [(Uuid, u64); 2],
+    peers: VecMap<Uuid, Peer>,
+    /// The former members, each with the time of its removal.
+    departed: VecDeque<(Uuid, Peer, u64)>,
+    /// The number of this member's first view.
+    first_view: u64,
+    /// The number of the latest view that has reunited this member with any other, or 0.
+    merged_in: u64,
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        Self {
+            clock: 1,
+            records: BTreeMap::new(),
+            latest: None,
+            forgotten: None,
+            flushes: Record::default(),
+            arrivals: [(Uuid::new(0, 0), 0); 2],
+            peers: VecMap::new(),
+            departed: VecDeque::new(),
+            first_view: 0,
+            merged_in: 0,
+        }
+    }
+}
+
+impl Ledger {
+    /// Returns a position that follows all messages so far, and precedes all later ones.
+    pub(super) fn tick(&mut self) -> u64 {
+        self.latest = None;
+        self.clock += 1;
+        self.clock - 1
+    }
+
+    pub(super) fn stream_count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Records an outgoing message.
+    #[inline]
+    pub(super) fn record_sent(&mut self, stream: Stream) {
+        if self.latest != Some(stream) {
+            self.record(stream).last_sent = self.clock;
+            self.latest = Some(stream);
+        }
+    }
+
+    /// Records the arrival of a multicast of another member.
+    #[inline]
+    pub(super) fn record_arrival(&mut self, sender: Uuid) {
+        if self.arrivals[0].0 != sender {
+            self.arrivals[1] = self.arrivals[0];
+        }
+        self.arrivals[0] = (sender, self.clock);
+    }
+
+    fn record(&mut self, stream: Stream) -> &mut Record {
+        if self.records.len() >= MAX_STREAMS && !self.records.contains_key(&stream) {
+            self.forget_streams();
+        }
+        self.records.entry(stream).or_insert_with(|| {
+            let forgotten = self.forgotten.as_ref().and_then(|all| all.record_of(stream));
+            let Some(record) = forgotten else { return Record::default() };
+            let applies = |i: &Incident| i.scope == stream.scope() && stream.reaches(i.member);
+            Record { incidents: record.incidents.filter(applies), ..*record }
+        })
+    }
+
+    /// Forgets a quarter of the streams. Those with a failure go last, because it would spread to others.
+    #[cold]
+    fn forget_streams(&mut self) {
+        let mut streams = Vec::with_capacity(self.records.len());
+        for (stream, record) in &self.records {
+            let has_failure = record.incidents.iter().any(|i| i.cause == Cause::Failed);
+            streams.push((has_failure, record.last_sent, *stream));
+        }
+        let (oldest, ..) = streams.select_nth_unstable(MAX_STREAMS / 4);
+        let forgotten = self.forgotten.get_or_insert_default();
+        for (.., stream) in oldest {
+            if let Some(record) = self.records.remove(stream) {
+                forgotten.insert(*stream, &record);
+            }
+        }
+        self.latest = None;
+    }
+
+    pub(super) fn incidents(&mut self, stream: Stream) -> &Incidents {
+        &self.record(stream).incidents
+    }
+
+    /// Records that every addressee has answered the message at `position`.
+    pub(super) fn confirm(&mut self, stream: Stream, position: u64, level: SyncLevel) {
+        let record = self.record(stream);
+        record.arrived = record.arrived.max(position);
+        if level == SyncLevel::OnDeliver {
+            record.consumed = record.consumed.max(position);
+        }
+    }
+
+    /// Records that `member` has failed a message of `stream`.
+    #[cold]
+    pub(super) fn record_failure(&mut self, stream: Stream, member: Uuid) -> Incident {
+        let position = self.tick();
+        let incident = Incident { scope: stream.scope(), cause: Cause::Failed, member, position };
+        self.record(stream).incidents.add(&incident.into());
+        incident
+    }
+
+    /// Records that `member` lacks a message on an unknown route.
+    #[cold]
+    pub(super) fn record_loss(&mut self, member: Uuid, scope: Scope) {
+        let Some(&peer) = self.peers.get(&member) else { return };
+        let position = self.tick();
+        self.apply(&[(member, Change::Loss(peer, scope))], position);
+    }
+
+    /// Returns the number of the latest view that has reunited this member with `member`, or 0.
+    pub(super) fn reunited_in(&self, member: Uuid) -> u64 {
+        self.peers.get(&member).map_or(0, |peer| peer.reunited_in)
+    }
+
+    /// Records that `member` was separated from this one until `view`, unless that is known. This member
+    /// may have skipped that view, and never have noticed the separation.
+    pub(super) fn learn_of_reunion(&mut self, member: Uuid, view: u64) {
+        let Some(peer) = self.peers.get_mut(&member) else { return };
+        if view > peer.together_since {
+            peer.together_since = view;
+            let change = Change::Separation(*peer);
+            self.apply(&[(member, change)], view);
+        }
+    }
+
+    #[cold]
+    pub(super) fn install(&mut self, view: &ViewChange, local: Uuid) {
+        let now = self.tick();
+        let number = view.id.id;
+        if view.previous.is_none() {
+            self.first_view = number;
+        }
+        let mut changes = Vec::new();
+        let removed: Vec<Uuid> =
+            self.peers.keys().copied().filter(|m| !view.contains(*m)).collect();
+        for member in removed {
+            let Some(peer) = self.peers.remove(&member) else { continue };
+            changes.push((member, Change::Departure(peer)));
+            self.departed.push_back((member, peer, now));
+        }
+        for &member in view.members.iter().filter(|m| is_visible_to(**m, local)) {
+            if let Some(change) = self.admit(member, view, now) {
+                changes.push((member, change));
+                self.merged_in = number;
+            }
+        }
+        self.departed.drain(..self.departed.len().saturating_sub(MAX_DEPARTED));
+        if !changes.is_empty() {
+            self.apply(&changes, number);
+            self.apply_to_flushes(&changes, number);
+        }
+    }
+
+    /// Updates the entry of a member of `view`. Returns the change if the member was separated.
+    fn admit(&mut self, member: Uuid, view: &ViewChange, now: u64) -> Option<Change> {
+        let number = view.id.id;
+        let is_reunited = view.peer(member) == PeerChange::Reunited && view.previous.is_some();
+        let departed = self.departed.iter().position(|(former, ..)| *former == member);
+        let (peer, change) = match self.peers.get(&member) {
+            Some(peer) if is_reunited => (*peer, Change::Separation(*peer)),
+            Some(_) => return None,
+            None => match departed.and_then(|index| self.departed.remove(index)) {
+                Some((_, peer, removed)) => (peer, Change::Return(removed)),
+                None if is_reunited => (Peer::default(), Change::Return(0)),
+                None => {
+                    let peer = Peer { owed_after: now, together_since: number, ..Peer::default() };
+                    self.peers.insert(member, peer);
+                    return None;
+                }
+            },
+        };
+        let together_since = peer.together_since.max(number);
+        self.peers.insert(member, Peer { together_since, reunited_in: number, ..peer });
+        Some(change)
+    }
+
+    /// Adds the incidents that `changes` cause to all streams.
+    fn apply(&mut self, changes: &[(Uuid, Change)], position: u64) {
+        // Most streams have the same incidents, and keep sharing them.
+        let mut results = BTreeMap::<(Incidents, Vec<Incident>), Incidents>::new();
+        let mut update = |stream: Option<Stream>, scope: Scope, record: &mut Record| {
+            let mut new = Vec::new();
+            for &(member, change) in changes {
+                if stream.is_none_or(|stream| stream.reaches(member))
+                    && let Some(cause) = change.cause(member, scope, record)
+                {
+                    new.push(Incident { scope, cause, member, position });
+                }
+            }
+            if new.is_empty() {
+                return;
+            }
+            let key = (core::mem::take(&mut record.incidents), new);
+            let result = results.entry(key).or_insert_with_key(|(old, new)| {
+                let mut incidents = old.clone();
+                incidents.add(&new.iter().copied().collect());
+                incidents
+            });
+            record.incidents = result.clone();
+        };
+        for (stream, record) in &mut self.records {
+            update(Some(*stream), stream.scope(), record);
+        }
+        if let Some(forgotten) = &mut self.forgotten {
+            update(None, Scope::Multicasts, &mut forgotten.record);
+            update(None, Scope::Unicasts, &mut forgotten.record);
+        }
+    }
+
+    fn apply_to_flushes(&mut self, changes: &[(Uuid, Change)], position: u64) {
+        let multicasts = self.records.iter().filter(|(stream, _)| stream.dest.is_none());
+        let own = multicasts.map(|(_, record)| record);
+        let own = own.chain(self.forgotten.as_ref().map(|forgotten| &forgotten.record));
+        let unconfirmed = own.filter(|record| record.last_sent > record.consumed);
+        let last_own = unconfirmed.map(|record| record.last_sent).max().unwrap_or(0);
+
+        let mut incidents = Vec::new();
+        for &(member, change) in changes {
+            let cause = match change {
+                Change::Departure(peer) => {
+                    let others = self.arrivals.iter().filter(|(sender, _)| *sender != member);
+                    let last_sent = others.map(|(_, at)| *at).fold(last_own, u64::max);
+                    Record { last_sent, ..self.flushes.clone() }.cause_of_departure(&peer)
+                }
+                // This member cannot know whether the other side has sent anything.
+                Change::Separation(_) | Change::Return(_) => Some(Cause::Separated),
+                Change::Loss(..) => None,
+            };
+            let scope = Scope::Flushes;
+            incidents.extend(cause.map(|cause| Incident { scope, cause, member, position }));
+        }
+        self.flushes.incidents.add(&incidents.into_iter().collect());
+    }
+
+    /// Returns the number of the latest view that has reunited this member with any other, or 0.
+    pub(super) fn merged_in(&self) -> u64 {
+        self.merged_in
+    }
+
+    pub(super) fn flush_incidents(&self) -> &Incidents {
+        &self.flushes.incidents
+    }
+
+    /// Records the reply of `member` to the flush that began at `position`.
+    pub(super) fn record_flush_reply(
+        &mut self,
+        member: Uuid,
+        position: u64,
+        failures: u64,
+        merged_in: u64,
+    ) {
+        let scope = Scope::Flushes;
+        if merged_in > self.first_view {
+            let incident = Incident { scope, cause: Cause::Separated, member, position: merged_in };
+            self.flushes.incidents.add(&incident.into());
+        }
+        let Some(peer) = self.peers.get_mut(&member) else { return };
+        // After a failure, the member may still owe its report to a route.
+        if failures == 0 && merged_in <= peer.together_since {
+            peer.owed_after = peer.owed_after.max(position);
+        }
+        if failures > peer.flush_failures {
+            peer.flush_failures = failures;
+            let incident = Incident { scope, cause: Cause::Failed, member, position: self.tick() };
+            self.flushes.incidents.add(&incident.into());
+        }
+    }
+
+    /// Records that every member has answered the flush that began at `position`.
+    pub(super) fn confirm_flush(&mut self, position: u64) {
+        self.flushes.consumed = self.flushes.consumed.max(position);
+    }
+}

@@ -1,0 +1,55 @@
+//! Several tasks per member send and confirm batches, among failing readers, outages and departures.
+//!
+//! See `docs/internals/testing.md`. `RGROUPS_SEEDS` sets the number of seeds (default 24),
+//! and `RGROUPS_SEED` the first one (default 1).
+
+mod history;
+mod oracles;
+mod scenario;
+
+use crate::simulated::setting;
+use std::collections::BTreeMap;
+
+/// The number of seeds to which the [`FLOORS`] refer.
+const FLOOR_SEEDS: u64 = 24;
+
+/// How often each situation must occur per [`FLOOR_SEEDS`] seeds.
+const FLOORS: [(&str, u64); 9] = [
+    ("own failure", 50),
+    ("earlier failure", 200),
+    ("separation", 50),
+    ("departure", 10),
+    ("flush with a report", 50),
+    ("success on the healthy topic", 200),
+    ("cancelled wait", 50),
+    ("expired wait", 50),
+    ("report after another handle's", 100),
+];
+
+#[test]
+fn confirmations_report_what_their_handle_has_not_seen() {
+    let first = setting("RGROUPS_SEED", 1);
+    let seeds = setting("RGROUPS_SEEDS", FLOOR_SEEDS);
+    let mut failed = Vec::new();
+    let mut coverage = BTreeMap::new();
+    for seed in first..first + seeds {
+        let Ok(history) = std::panic::catch_unwind(|| scenario::run(seed)) else {
+            failed.push(seed);
+            continue;
+        };
+        oracles::count_situations(&history, &mut coverage);
+        let violations = oracles::check(&history);
+        if !violations.is_empty() {
+            failed.push(seed);
+            println!("seed {seed}: {} violations, {:?}", violations.len(), history.steps);
+            violations.iter().take(3).for_each(|violation| println!("  {violation}"));
+        }
+    }
+    println!("coverage: {coverage:#?}");
+    assert!(failed.is_empty(), "the seeds {failed:?} failed");
+    for (name, floor) in FLOORS {
+        let count = coverage.get(name).copied().unwrap_or(0);
+        let required = floor * (seeds / FLOOR_SEEDS);
+        assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
+    }
+}
