@@ -275,6 +275,13 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         if !covered || !is_listed || !sync_op.awaits_consumption(*member) {
             continue;
         }
+        // The cursor of flushes starts at the join.
+        let views = h.views_of(*member);
+        let had_joined =
+            views.iter().any(|(i, view)| i < at && view.contains(h.id(sync_op.caller)));
+        if !had_joined && matches!(sync_op.kind, SyncKind::Flush(_)) {
+            continue;
+        }
         let reported = index.reported(h, sync_op, *member, *at);
         if tally::violates(Invariant::ReportedFailure, reported, None) {
             let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);

@@ -371,7 +371,11 @@ fn listing_error(
     let is_receiver = |m: &Uuid| receivers.contains(m);
     let mut addressees = addressees(h, ended_send.message, first);
     addressees.extend(receivers);
-    if let Some(m) = listed.symmetric_difference(&addressees).next() {
+    let concerns_earlier = |m: &&Uuid| {
+        let is_reported = o.left.contains(m) || o.failed.contains(m);
+        is_reported && !addressees.contains(m) && may_lack_earlier_messages(h, ended_send, **m)
+    };
+    if let Some(m) = listed.symmetric_difference(&addressees).find(|m| !concerns_earlier(m)) {
         let problem =
             if listed.contains(m) { "is listed but not addressed" } else { "is not listed" };
         return Some(format!("{} {problem}", h.name_of(*m)));
@@ -387,6 +391,15 @@ fn listing_error(
     let never_member = |m: &Uuid| is_receiver(m) && !first.contains(*m);
     let departed = o.missing.iter().find(|m| !stayed(m, ended_send.to) && !never_member(m))?;
     Some(format!("{} is listed as missing, but has left", h.name_of(*departed)))
+}
+
+/// Returns whether the send covers earlier messages, and its sender has removed `member` from a view.
+fn may_lack_earlier_messages(h: &History, ended_send: &EndedSend<'_>, member: Uuid) -> bool {
+    let ended = h.entries[ended_send.to].at;
+    let mut views = h.views_of(ended_send.sender);
+    views.retain(|(index, _)| h.entries[*index].at <= ended);
+    ended_send.level != SyncLevel::OnReceive
+        && views.windows(2).any(|pair| pair[0].1.contains(member) && !pair[1].1.contains(member))
 }
 
 fn violation(
@@ -440,15 +453,7 @@ mod tests {
         };
         let end = if missing.is_empty() { SyncEnd::Complete } else { SyncEnd::TimedOut };
         let (acknowledged, left, missing) = (ids(acknowledged), ids(left), ids(missing));
-        let outcome = SyncOutcome {
-            acknowledged,
-            left,
-            missing,
-            end,
-            by_stability: Vec::new(),
-            failed: Vec::new(),
-            not_subscribed: Vec::new(),
-        };
+        let outcome = SyncOutcome { acknowledged, left, missing, end, ..SyncOutcome::default() };
         push(h, A, EventKind::Resolved(m, OpResult::Synced(outcome)));
     }
 

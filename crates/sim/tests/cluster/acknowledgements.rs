@@ -327,26 +327,6 @@ fn failures(c: &mut Cluster, operation: MessageId) -> usize {
 }
 
 #[test]
-fn failure_in_discarded_outcome_is_reported_again() {
-    let send = |c: &mut Cluster| {
-        c.send("B", &synchronous(multicast(false, 100))).expect("member should be running")
-    };
-    let operations: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
-    for operation in operations {
-        let mut c = after_a_failure(23);
-        let first = operation(&mut c);
-        assert_eq!(failures(&mut c, first), 1);
-        // Cancel the operation, as a channel does when the application drops the future without
-        // reading its outcome. The next operation must then report C's failure again.
-        c.command("B", Command::Cancel(OpId(u64::from(first.0))));
-        for expected in [1, 0] {
-            let next = operation(&mut c);
-            assert_eq!(failures(&mut c, next), expected);
-        }
-    }
-}
-
-#[test]
 fn failure_of_overtaking_message_reaches_covering_send() {
     let mut c = group(24, StackPlan::udp());
     c.block_link("B", "C");

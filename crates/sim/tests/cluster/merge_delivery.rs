@@ -5,6 +5,8 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::types::incident::Cause;
 use rgroups_core::types::send;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
 use rgroups_sim::cluster::{Consumption, StatePolicy};
@@ -355,6 +357,11 @@ const COVERING: [Covering; 6] = [
 
 /// Runs `operation` to completion, and returns the names of the members that it lists as failed.
 fn failed_members(c: &mut Cluster, operation: Covering) -> Vec<String> {
+    let failed = outcome_of(c, operation).failed;
+    failed.iter().map(|m| c.history().name_of(*m)).collect()
+}
+
+fn outcome_of(c: &mut Cluster, operation: Covering) -> SyncOutcome {
     let start = c.history().entries.len();
     match operation {
         Covering::Send(level) | Covering::OobSend(level) => {
@@ -373,8 +380,7 @@ fn failed_members(c: &mut Cluster, operation: Covering) -> Vec<String> {
         | EventKind::FlushEnded(_, OpResult::Synced(outcome)) => Some(outcome),
         _ => None,
     });
-    let failed = &outcome.expect("the operation should end").failed;
-    failed.iter().map(|m| c.history().name_of(*m)).collect()
+    outcome.expect("the operation should end").clone()
 }
 
 /// Returns a group in which only C lacks the multicasts of B that A has ordered.
@@ -442,7 +448,10 @@ fn messages_of_another_partition_are_no_lost_sequencer_tail() {
         await_view(&mut c, &["B", "D"]);
         c.resume("C");
         await_view(&mut c, &["B", "C", "D"]);
-        assert!(failed_members(&mut c, operation).is_empty(), "{operation:?}");
+        let outcome = outcome_of(&mut c, operation);
+        let causes: Vec<_> = outcome.incidents.iter().map(|incident| incident.cause).collect();
+        assert!(causes.contains(&Cause::Separated), "{operation:?}");
+        assert!(!causes.contains(&Cause::Failed) && outcome.accounted.is_empty(), "{operation:?}");
     }
 }
 

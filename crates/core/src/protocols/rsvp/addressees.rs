@@ -66,10 +66,12 @@ impl Addressees {
     /// What follows a member's answer concerns later messages. A separation lists the member as left,
     /// and remains for the next confirmation.
     pub(super) fn admits_late(&self, incident: &Incident) -> bool {
-        let has_answered = self.status(incident.member).is_some_and(|status| {
-            matches!(status, Status::Acknowledged | Status::NotSubscribed | Status::Failed)
-        });
-        !has_answered && incident.cause != Cause::Separated
+        match self.status(incident.member) {
+            Some(Status::Acknowledged | Status::NotSubscribed | Status::Failed) => false,
+            Some(_) => incident.cause != Cause::Separated,
+            // The view that removed it may have reached this layer after the message.
+            None => matches!(incident.cause, Cause::Left | Cause::LeftUnread),
+        }
     }
 
     fn status_mut(&mut self, member: Uuid) -> Option<&mut Status> {

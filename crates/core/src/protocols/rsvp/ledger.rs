@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 /// The number of streams that are tracked exactly.
 const MAX_STREAMS: usize = if cfg!(test) { 256 } else { 131_072 };
 /// The number of former members that are remembered. Any other is taken to have missed all messages.
-const MAX_DEPARTED: usize = 256;
+const MAX_DEPARTED: usize = 64;
 
 /// This member's multicasts on one route, or its unicasts to one member on that route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -278,6 +278,9 @@ impl Ledger {
         if !changes.is_empty() {
             self.apply(&changes, number);
             self.apply_to_flushes(&changes, number);
+            self.records.retain(|stream, record| {
+                stream.dest.is_none_or(|dest| view.contains(dest)) || !record.incidents.is_empty()
+            });
         }
     }
 

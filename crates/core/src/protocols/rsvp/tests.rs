@@ -489,7 +489,9 @@ fn late_ack_of_a_jgroups_joiner_does_not_complete_reused_id() {
     assert_eq!(c.result(0, second), None, "only the first message was consumed");
     c.resume(3);
     c.step();
-    assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(4));
+    // The joiner was in the first view of this cluster, so the outcome also reports its separation.
+    let o = c.outcome(0, second).expect("the send has completed");
+    assert_eq!((o.end, o.acknowledged.len(), &o.failed[..]), (SyncEnd::Complete, 3, &[id(4)][..]));
 }
 
 #[test]

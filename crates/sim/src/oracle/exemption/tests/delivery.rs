@@ -152,15 +152,8 @@ pub(super) fn acknowledging_member_awaits_a_state(excused: bool) -> Run {
     send(&mut h, A, None);
     let m = send(&mut h, A, None);
     h.messages[m.0 as usize].sync = Some((SyncLevel::OnContiguous, None));
-    let outcome = SyncOutcome {
-        acknowledged: vec![id(B)],
-        left: Vec::new(),
-        failed: Vec::new(),
-        not_subscribed: Vec::new(),
-        by_stability: Vec::new(),
-        missing: Vec::new(),
-        end: SyncEnd::Complete,
-    };
+    let outcome =
+        SyncOutcome { acknowledged: vec![id(B)], end: SyncEnd::Complete, ..SyncOutcome::default() };
     push(&mut h, A, EventKind::Resolved(m, OpResult::Synced(outcome)));
     Run::new(h, delivery::check, Invariant::CumulativeAck)
 }
