@@ -103,7 +103,7 @@ pub(crate) struct Inbox {
 pub(super) struct Binding {
     pub(super) limits: InboxLimits,
     id: u64,
-    queue: SharedQueue,
+    pub(super) queue: SharedQueue,
     pub(super) credit: Arc<HeldCredit>,
     blocked_sends: Arc<WaitingTasks>,
 }

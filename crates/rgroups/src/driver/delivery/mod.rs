@@ -25,6 +25,7 @@ mod stalled_readers;
 pub(crate) use inbox::{Inbox, Progress};
 pub(crate) use item::{Item, SnapshotRequest};
 pub(crate) use limits::InboxLimits;
+pub(crate) use queue::ExemptCharge;
 pub(crate) use reader::{Delivery, Reader};
 pub(crate) use reader_drain::ReaderDrain;
 pub(crate) use receipt::Queued;

@@ -59,9 +59,32 @@ struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reliability {
+pub(super) enum Reliability {
     Reliable,
     Unreliable,
+}
+
+impl Reliability {
+    pub(super) fn of(flags: Flags) -> Self {
+        if flags.contains(Flags::NO_RELIABILITY) { Self::Unreliable } else { Self::Reliable }
+    }
+}
+
+/// Keeps a message that has left its queue counted against [`InboxLimits::exempt`], until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ExemptCharge {
+    queue: SharedQueue,
+    from: Uuid,
+    weight: u64,
+    kind: Reliability,
+}
+
+impl Drop for ExemptCharge {
+    fn drop(&mut self) {
+        let exempt = &mut self.queue.lock().exempt;
+        exempt.dequeued -= self.weight;
+        exempt.subtract(self.from, self.weight, self.kind);
+    }
 }
 
 impl Entry {
@@ -88,12 +111,14 @@ pub(super) struct Taken {
     pub(super) arrived: Time,
 }
 
-/// The weight of the entries that count against [`InboxLimits::exempt`].
+/// The weight of the messages that count against [`InboxLimits::exempt`].
 #[derive(Debug, Default)]
 struct ExemptWeight {
     total: u64,
     /// The part of `total` that is reliable, by sender.
     reliable: VecMap<Uuid, u64>,
+    /// The part of `total` that has an [`ExemptCharge`] instead of an entry.
+    dequeued: u64,
 }
 
 impl ExemptWeight {
@@ -106,23 +131,31 @@ impl ExemptWeight {
         if self.total > 0 && self.total + weight > limits.exempt && !is_reserved {
             return false;
         }
+        self.add(from, weight, kind);
+        true
+    }
+
+    fn add(&mut self, from: Uuid, weight: u64, kind: Reliability) {
         self.total += weight;
         if kind == Reliability::Reliable {
-            self.reliable.insert(from, of_sender);
+            *self.reliable.entry(from).or_default() += weight;
         }
-        true
+    }
+
+    fn subtract(&mut self, from: Uuid, weight: u64, kind: Reliability) {
+        self.total -= weight;
+        if let (Reliability::Reliable, Some(rest)) = (kind, self.reliable.get_mut(&from)) {
+            *rest -= weight;
+            if *rest == 0 {
+                self.reliable.remove(&from);
+            }
+        }
     }
 
     #[inline]
     fn remove(&mut self, entry: &mut Entry) {
-        let Some(kind) = entry.exempt.take() else { return };
-        self.total -= entry.weight;
-        let from = entry.batch.sender();
-        if let (Reliability::Reliable, Some(rest)) = (kind, self.reliable.get_mut(&from)) {
-            *rest -= entry.weight;
-            if *rest == 0 {
-                self.reliable.remove(&from);
-            }
+        if let Some(kind) = entry.exempt.take() {
+            self.subtract(entry.batch.sender(), entry.weight, kind);
         }
     }
 }
@@ -153,6 +186,14 @@ impl SharedQueue {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Queue> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a message without flow control that a reader has taken.
+    pub(super) fn charge_exempt(&self, from: Uuid, weight: u64, kind: Reliability) -> ExemptCharge {
+        let exempt = &mut self.lock().exempt;
+        exempt.dequeued += weight;
+        exempt.add(from, weight, kind);
+        ExemptCharge { queue: self.clone(), from, weight, kind }
     }
 
     /// Appends messages, and adds the waiting readers to `wakers`. Waking one may start an RPC
@@ -315,10 +356,8 @@ impl Queue {
         }
         let from = single.sender();
         let kind = match &single {
-            MessageBatch::List(list) if list.messages[0].has(Flags::NO_RELIABILITY) => {
-                Reliability::Unreliable
-            }
-            _ => Reliability::Reliable,
+            MessageBatch::List(list) => Reliability::of(list.messages[0].flags),
+            MessageBatch::Run(_) => Reliability::Reliable,
         };
         if self.exempt.admit(&self.limits, from, weight, kind) {
             self.append(now, single, Some(kind));
@@ -586,7 +625,7 @@ impl Queue {
         let route = &self.route;
         let mut end = self.end;
         let mut end_offset = self.end_offset;
-        let mut exempt = 0;
+        let mut exempt = self.exempt.dequeued;
         for entry in self.entries.iter().rev() {
             assert_eq!(entry.end(), end, "the queued messages of {route} are miscounted");
             let entry_end = entry.offset + batch_weight(&entry.batch);

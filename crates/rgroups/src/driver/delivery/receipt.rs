@@ -1,9 +1,11 @@
 //! Claims: the duty to report the consumption of messages that have left an inbox.
 
+use super::queue::{ExemptCharge, Reliability};
 use super::share::Share;
 use super::{Inbox, Source};
+use crate::Flags;
 use crate::driver::command_queue::Caller;
-use rgroups_core::{Consumed, Disposition};
+use rgroups_core::{Consumed, Disposition, Pool};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -94,6 +96,14 @@ impl Receipt {
         self.inbox.requeued[0].fetch_add(1, Relaxed);
         self.inbox.requeued[1].fetch_add(weight, Relaxed);
         Queued { inbox: Arc::clone(&self.inbox), weight }
+    }
+
+    /// Counts the message, which has these flags, against the limit of its route until the result is
+    /// dropped. Returns `None` if flow control bounds it instead.
+    pub(crate) fn charge_if_exempt(&self, flags: Flags) -> Option<ExemptCharge> {
+        let claim = self.claims.first().filter(|claim| claim.consumed.pool == Pool::Exempt)?;
+        let queue = &self.inbox.binding()?.queue;
+        Some(queue.charge_exempt(claim.consumed.from, claim.weight, Reliability::of(flags)))
     }
 
     /// Reports that the application has processed the messages.

@@ -12,7 +12,6 @@ use super::executor::Executor;
 use super::method::Limits;
 use super::request::{Accepted, Incoming};
 use super::service::Handler;
-use crate::Flags;
 use crate::driver::delivery::{Delivery, Inbox, Reader, Routes};
 use crate::driver::task_id::TaskId;
 use crate::log::log;
@@ -82,15 +81,14 @@ impl Dispatcher {
                 break;
             };
             let receipt = reader.defer();
-            if self.exceeds_inbound_limit(&delivery) {
-                shared.routes.count_dropped(shared.inbox_limits.exempt);
-                // Acknowledgements never cover unreliable messages, so this is not a failure.
-                receipt.ack();
-                continue;
-            }
+            let exempt_charge = match &delivery {
+                Delivery::Message(message) => receipt.charge_if_exempt(message.flags()),
+                // The stack bounds the requests that it announces.
+                Delivery::Other(_) => None,
+            };
             let Some(incoming) = Incoming::new(delivery, shared.local) else { continue };
             let demand = incoming.demand(self.index, self.executor.in_order);
-            let request = Accepted::new(Arc::clone(self), incoming, receipt);
+            let request = Accepted::new(Arc::clone(self), incoming, receipt, exempt_charge);
             // The drain is checked under the scheduler's lock, so that no request slips past it.
             self.executor.schedule(|scheduler, now| {
                 scheduler.submit(request, demand, shared.work.is_draining(), now);
@@ -98,14 +96,6 @@ impl Dispatcher {
         }
         drop(reader);
         self.executor.execute(inline);
-    }
-
-    /// Returns whether `delivery` is an unreliable call for which there is no room. Calls wait outside the
-    /// inbox, where its own limit does not see them.
-    fn exceeds_inbound_limit(&self, delivery: &Delivery) -> bool {
-        let Delivery::Message(message) = delivery else { return false };
-        message.flags().contains(Flags::NO_RELIABILITY)
-            && self.inbox.unconsumed() > self.executor.shared.inbox_limits.exempt
     }
 
     /// Returns whether a running request of this size may return its credit, and counts it if so.

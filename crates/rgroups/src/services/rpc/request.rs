@@ -18,7 +18,7 @@ use super::queue::Deadline;
 use super::scheduler::{Demand, Refusal, Slots};
 use super::service::{Handler, error};
 use crate::driver::command_queue::{self, Request};
-use crate::driver::delivery::{Delivery, Item, Queued};
+use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued};
 use crate::driver::runtime::Task;
 use crate::driver::work::Job;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
@@ -119,7 +119,12 @@ pub(super) struct Accepted {
 }
 
 impl Accepted {
-    pub(super) fn new(dispatcher: Arc<Dispatcher>, incoming: Incoming, receipt: Receipt) -> Self {
+    pub(super) fn new(
+        dispatcher: Arc<Dispatcher>,
+        incoming: Incoming,
+        receipt: Receipt,
+        exempt_charge: Option<ExemptCharge>,
+    ) -> Self {
         let shared = &dispatcher.executor.shared;
         if incoming.request.is_none() {
             shared.routes.one_way_calls.fetch_add(1, Ordering::Relaxed);
@@ -130,6 +135,7 @@ impl Accepted {
             dispatcher,
             request: incoming.request,
             credit: Some(Credit::Held(receipt)),
+            _exempt_charge: exempt_charge,
             answer: None,
             slots: None,
             channel: None,
@@ -239,6 +245,7 @@ struct Responder {
     dispatcher: Arc<Dispatcher>,
     request: Option<u64>,
     credit: Option<Credit>,
+    _exempt_charge: Option<ExemptCharge>,
     answer: Option<Result<Reply, Failure>>,
     slots: Option<Slots>,
     channel: Option<Channel>,

@@ -4,7 +4,7 @@ use super::pair;
 use crate::simulated::{begin, ms, secs, simulate, start, until};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallOptions, Method, RpcError, Wait};
-use rgroups::{ChannelBuilder, Flags, SendError};
+use rgroups::{ChannelBuilder, Flags, Message, SendError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -226,5 +226,33 @@ fn unreliable_calls_that_wait_for_their_turn_stay_within_the_inbound_limit() {
         let unconsumed = b.gauges().unconsumed_bytes;
         assert!(unconsumed > 0 && unconsumed <= LIMIT as u64, "{unconsumed} bytes");
         assert!(b.stats().dropped_over_inbound_limit > 400);
+    });
+}
+
+#[test]
+fn reliable_calls_without_flow_control_to_a_stuck_handler_are_bounded() {
+    const STUCK: Method<String, ()> = Method::new("stuck").limit(1);
+    const CALL_SIZE: usize = 50_000;
+    /// What `ChannelBuilder::inbound_limit` reserves for each sender.
+    const RESERVED: usize = 16_000_000 + 2 * super::CREDITS;
+    simulate(async |net| {
+        let serve = |builder: ChannelBuilder| {
+            builder.inbound_limit(10_000).serve(STUCK, |_, _| std::future::pending())
+        };
+        let [a, b] = pair(&net, serve).await;
+        let text = "x".repeat(CALL_SIZE);
+        let options = one_way(secs(10)).with_flags(Flags::NO_FC);
+        for _ in 0..RESERVED / CALL_SIZE + 20 {
+            a.call_many(b.address(), STUCK, &text, options.clone()).await.unwrap();
+            // The traffic of another route restores the caller's allowance.
+            for _ in 0..5 {
+                a.send(Message::unicast(b.address(), text.clone())).await.unwrap();
+            }
+        }
+        sleep(secs(1)).await;
+        let unconsumed = b.gauges().unconsumed_bytes;
+        assert!(unconsumed <= RESERVED as u64, "{unconsumed} bytes");
+        assert!(unconsumed >= (RESERVED - 3 * CALL_SIZE) as u64, "{unconsumed} bytes");
+        assert!(b.stats().dropped_over_inbound_limit >= 20);
     });
 }
