@@ -1,5 +1,6 @@
 //! Admission control of RPC, and the requests that a target discards.
 
+use crate::random_network::Network;
 use crate::simulated::{begin, join, ms, secs, simulate, size, start, until};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Wait};
@@ -218,6 +219,55 @@ fn running_requests_return_their_credit_up_to_a_budget() {
         // The budget of 64 MB has room for 31, and the route window for one more.
         assert_eq!(started.numbers().len(), 32);
         assert!(calls.await.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn running_one_way_calls_return_their_credit_up_to_a_budget() {
+    // The budget has room for 31. The route window has room for one more, which runs or waits.
+    for (limit, running, accepted) in [(1_024, 32, 32), (5, 5, 6)] {
+        simulate(async |net| {
+            let started = Started::default();
+            let (_, [a, b]) = start(&net, |builder| started.serve(builder, limit)).await;
+            let job = (0, 600_000, "x".repeat(2_000_000));
+            let one_way = within(secs(5)).with_wait(Wait::None);
+            let mut count = 0;
+            while a.call_many(b.address(), JOB, &job, one_way.clone()).await.is_ok() {
+                count += 1;
+                assert!(count <= accepted, "the caller is not blocked");
+            }
+            assert_eq!((started.numbers().len(), count), (running, accepted));
+        });
+    }
+}
+
+#[test]
+fn flush_awaits_the_result_of_a_one_way_call_that_has_returned_its_credit() {
+    const CHECK: Method<(bool, String), ()> = Method::new("check");
+    simulate(async |net| {
+        net.enable_checks();
+        let serve = |builder: ChannelBuilder| {
+            builder.serve(CHECK, |_, (succeeds, _)| async move {
+                sleep(secs(10)).await;
+                if succeeds { Ok(()) } else { Err("deliberate failure".to_owned()) }
+            })
+        };
+        let config = Network::default().preset_for_store();
+        let a = join(net.host("A").builder_with(config.clone())).await;
+        let b = join(serve(net.host("B").builder_with(config))).await;
+        until(|| size(&a) == 2).await;
+        let one_way = within(secs(1)).with_wait(Wait::None);
+        for (succeeds, failed) in [(true, vec![]), (false, vec![b.address()])] {
+            let began = Instant::now();
+            for succeeds in [true, true, succeeds, true] {
+                let args = (succeeds, "x".repeat(2_000_000));
+                let all = rgroups::rpc::Targets::All;
+                a.call_many(all, CHECK, &args, one_way.clone()).await.unwrap();
+            }
+            assert_eq!(a.flush(Some(secs(30))).await.unwrap().failed, failed);
+            assert!((secs(10)..secs(12)).contains(&began.elapsed()), "{:?}", began.elapsed());
+        }
+        net.check_at_rest().await;
     });
 }
 

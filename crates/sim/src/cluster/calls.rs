@@ -8,7 +8,7 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, ResponseKind, RpcRecord};
 use bytes::Bytes;
 use rgroups_core::services::rpc::{
-    Call, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Status, Wait,
+    Call, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve, Status, Wait,
 };
 use rgroups_core::wire::Flags;
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest, Time, Uuid};
@@ -266,10 +266,12 @@ impl Cluster {
                 self.event_queue.schedule(at, SimEvent::Respond(incarnation, incoming));
             }
             RpcBehaviour::After(how_long) => {
+                self.submit(incarnation, Serve::ReturnCredit(request.request).detached());
                 self.event_queue
                     .schedule(self.now + how_long, SimEvent::Respond(incarnation, incoming));
             }
             RpcBehaviour::Nest(depth) => {
+                self.submit(incarnation, Serve::ReturnCredit(request.request).detached());
                 let behaviour = match depth {
                     0 | 1 => RpcBehaviour::Respond,
                     deeper => RpcBehaviour::Nest(deeper - 1),

@@ -169,7 +169,7 @@ impl Cluster {
         );
     }
 
-    fn submit(&mut self, incarnation: Incarnation, command: Command) {
+    pub(super) fn submit(&mut self, incarnation: Incarnation, command: Command) {
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command);
             self.wake(incarnation, self.settings.turn_delay);

@@ -99,10 +99,6 @@ impl Target {
 }
 
 impl RpcClient {
-    pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty()
-    }
-
     /// Returns whether another RPC can be started.
     pub(crate) fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_CALLS

@@ -23,11 +23,6 @@ use core::time::Duration;
 /// The timeout of an RPC whose operation has none.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Timer for advancing the credit of running requests while this member waits for RPCs of its own.
-/// Every other key is the deadline of the operation with that id.
-const ADVANCE: TimerKey = TimerKey(u64::MAX);
-const ADVANCE_INTERVAL: Duration = Duration::from_millis(50);
-
 /// The top layer of every group's stack.
 #[derive(Debug, Default)]
 pub struct Correlator {
@@ -47,13 +42,6 @@ impl Correlator {
                 Some(refusal) => cx.discard(&mut request, refusal),
                 None => cx.send_down(request),
             }
-        }
-        self.watch_nested_calls(cx);
-    }
-
-    fn watch_nested_calls(&self, cx: &mut Cx<'_>) {
-        if !self.server.is_idle() && !self.client.is_idle() && cx.armed(ADVANCE).is_none() {
-            cx.arm(ADVANCE, cx.now + ADVANCE_INTERVAL);
         }
     }
 
@@ -175,7 +163,6 @@ impl Protocol for Correlator {
             false
         });
         consumed.iter().for_each(|sum| cx.mark_consumed(*sum));
-        self.watch_nested_calls(cx);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -193,14 +180,9 @@ impl Protocol for Correlator {
         Flow::Pass
     }
 
+    /// Each key is the deadline of the operation with that id.
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
-        if key != ADVANCE {
-            return self.end(OpId(key.0), Withdrawal::Expired, cx);
-        }
-        if cx.group().calls_pending {
-            self.server.advance_credit(cx);
-        }
-        self.watch_nested_calls(cx);
+        self.end(OpId(key.0), Withdrawal::Expired, cx);
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {

@@ -97,7 +97,8 @@ pub enum Serve {
     /// first request expires on time.
     Start,
     /// Returns the credit of the request with this id before its response. The application must
-    /// bound the memory of such requests.
+    /// bound the memory of such requests. Without this, a nested RPC may wait for the credit that
+    /// its outer request holds.
     ReturnCredit(u64),
     /// Tells all rgroups members that this one is shutting down. The application must refuse every
     /// later request with [`Failure::ShuttingDown`], unless the caller has not set

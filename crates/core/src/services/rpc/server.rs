@@ -32,9 +32,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The least that a request counts towards the advanced credit, which limits their number too.
-const MIN_ADVANCE: u64 = MAX_RUNNING_BYTES / MAX_RUNNING as u64;
-
 /// The running requests of all callers.
 #[derive(Debug, Default)]
 pub(crate) struct RpcServer {
@@ -45,11 +42,9 @@ pub(crate) struct RpcServer {
     cancellable: SmallMap<(Uuid, i64), u64>,
     clocks: VecMap<Uuid, PeerClock>,
     phase: Phase,
-    /// The number and the size of the requests in `running` that hold no credit.
+    /// The number and the size of the requests in `running` that were sent without flow control.
     exempt: usize,
     exempt_bytes: u64,
-    /// The credit that was returned for requests in `running`; see [`RpcServer::advance_credit`].
-    advanced_bytes: u64,
     /// The request ids seen from each caller, for deduplication, by [`lane`].
     seen: [RequestDeduplicator; 4],
     counters: Counters,
@@ -84,33 +79,11 @@ struct Running {
     respond_by: Option<Time>,
     bytes: u64,
     receipt: Receipt,
-    credit: Credit,
+    /// Whether the request was sent without flow control.
+    is_exempt: bool,
     /// The view at the request's arrival, if the caller's departure from a later one abandons it.
     abandoned_after: Option<ViewId>,
     is_cancelled: bool,
-}
-
-/// The state of a request's credit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Credit {
-    /// The request was sent without flow control.
-    Exempt,
-    /// The response returns it.
-    Held,
-    /// [`RpcServer::advance_credit`] has returned it.
-    Advanced,
-    /// The application has returned it.
-    Returned,
-}
-
-impl Running {
-    /// Returns the credit. The acknowledgement of the request still waits for the response.
-    fn release_credit(&mut self, cx: &mut Cx<'_>) {
-        let receipt @ Receipt { rsvp, segment_id, .. } = self.receipt;
-        self.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
-        let credit = Receipt { rsvp: false, segment_id: 0, ..receipt };
-        cx.mark_consumed(Consumed::one(self.to.member, credit));
-    }
 }
 
 /// The destination and format of a response.
@@ -172,8 +145,8 @@ impl RpcServer {
             return caller.refuse(m.receipt, invocation.number(), Failure::MissingFromState, cx);
         }
         let bytes = m.length() as u64;
-        let credit = if m.receipt.pool == Pool::Exempt { Credit::Exempt } else { Credit::Held };
-        if credit == Credit::Exempt {
+        let is_exempt = m.receipt.pool == Pool::Exempt;
+        if is_exempt {
             let fits = self.exempt == 0 || self.exempt_bytes + bytes <= MAX_RUNNING_BYTES;
             if self.exempt >= MAX_RUNNING || !fits {
                 self.counters.overloaded += 1;
@@ -191,7 +164,7 @@ impl RpcServer {
             respond_by: None,
             bytes,
             receipt: m.receipt,
-            credit,
+            is_exempt,
             abandoned_after: None,
             is_cancelled: false,
         };
@@ -260,12 +233,14 @@ impl RpcServer {
     /// Handles [`Serve::ReturnCredit`](super::Serve::ReturnCredit).
     pub(super) fn return_credit(&mut self, request: u64, cx: &mut Cx<'_>) {
         let Some(running) = self.running.get_mut(&request) else { return };
-        match running.credit {
-            Credit::Held => running.release_credit(cx),
-            Credit::Advanced => self.advanced_bytes -= running.bytes.max(MIN_ADVANCE),
-            Credit::Exempt | Credit::Returned => return,
+        if running.receipt.pool == Pool::Exempt {
+            return;
         }
-        running.credit = Credit::Returned;
+        // The acknowledgement of the request still waits for the response.
+        let receipt @ Receipt { rsvp, segment_id, .. } = running.receipt;
+        running.receipt = Receipt { rsvp, segment_id, ..Receipt::default() };
+        let credit = Receipt { rsvp: false, segment_id: 0, ..receipt };
+        cx.mark_consumed(Consumed::one(running.to.member, credit));
     }
 
     /// Handles [`Serve::Start`](super::Serve::Start).
@@ -316,13 +291,9 @@ impl RpcServer {
     ) -> Option<LocalResponse> {
         let running = self.running.remove(&request)?;
         self.cancellable.remove(&(running.to.member, running.to.id));
-        match running.credit {
-            Credit::Exempt => {
-                self.exempt -= 1;
-                self.exempt_bytes -= running.bytes;
-            }
-            Credit::Advanced => self.advanced_bytes -= running.bytes.max(MIN_ADVANCE),
-            Credit::Held | Credit::Returned => {}
+        if running.is_exempt {
+            self.exempt -= 1;
+            self.exempt_bytes -= running.bytes;
         }
         if answer == CallAnswer::Failed(Failure::Overloaded) {
             self.counters.overloaded += 1;
@@ -333,27 +304,6 @@ impl RpcServer {
             return None;
         }
         running.to.finish(running.receipt, answer, cx)
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.running.is_empty()
-    }
-
-    /// Returns the credit of requests whose callers wait, up to [`MAX_RUNNING_BYTES`]. Their handlers may
-    /// wait for nested RPCs, which come back to this member and need that credit.
-    #[cold]
-    pub(crate) fn advance_credit(&mut self, cx: &mut Cx<'_>) {
-        for running in self.running.values_mut() {
-            if self.advanced_bytes >= MAX_RUNNING_BYTES {
-                return;
-            }
-            if running.credit != Credit::Held || running.to.id == 0 {
-                continue;
-            }
-            self.advanced_bytes += running.bytes.max(MIN_ADVANCE);
-            running.credit = Credit::Advanced;
-            running.release_credit(cx);
-        }
     }
 
     #[cold]
@@ -394,16 +344,9 @@ impl RpcServer {
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         let mut exempt = 0;
         let mut exempt_bytes = 0;
-        let mut advanced_bytes = 0;
-        for running in self.running.values() {
-            match running.credit {
-                Credit::Exempt => {
-                    exempt += 1;
-                    exempt_bytes += running.bytes;
-                }
-                Credit::Advanced => advanced_bytes += running.bytes.max(MIN_ADVANCE),
-                Credit::Held | Credit::Returned => {}
-            }
+        for running in self.running.values().filter(|running| running.is_exempt) {
+            exempt += 1;
+            exempt_bytes += running.bytes;
         }
         for (key, request) in self.cancellable.iter() {
             let caller =
@@ -412,7 +355,6 @@ impl RpcServer {
         }
         check.total(self.exempt, exempt, "requests without credit");
         check.total(self.exempt_bytes, exempt_bytes, "bytes without credit");
-        check.total(self.advanced_bytes, advanced_bytes, "advanced credit");
         self.seen.iter().for_each(|seen| seen.check_invariants(check));
     }
 }

@@ -417,7 +417,7 @@ impl Backpressure {
                 continue;
             }
             in_cycle.push(Arc::clone(inbox));
-            let size = credit.saturating_add(inbox.unconsumed()).saturating_mul(2);
+            let size = credit.saturating_add(inbox.unfinished()).saturating_mul(2);
             self.reserve_size = self.reserve_size.max(size);
             let concurrent_send = inbox.concurrent_send();
             if used < self.reserve_size {

@@ -94,6 +94,8 @@ pub(crate) struct Inbox {
     buffered: [AtomicU64; 2],
     /// The number and the weight of the messages that [still count as queued](super::Queued).
     pub(super) requeued: [AtomicU64; 2],
+    /// The weight of the messages that are [`Uncharged`](super::Uncharged).
+    pub(super) uncharged: AtomicU64,
     /// The number of messages that the reader has consumed and not reported yet.
     unreported: AtomicU64,
 }
@@ -145,6 +147,7 @@ impl Inbox {
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
             requeued: Default::default(),
+            uncharged: 0.into(),
             unreported: 0.into(),
         })
     }
@@ -584,6 +587,12 @@ impl Inbox {
         unread + state.received - state.consumed
     }
 
+    /// Returns the weight of the messages that the application has not finished with, including those
+    /// whose credit has been returned.
+    pub(crate) fn unfinished(&self) -> u64 {
+        self.unconsumed() + self.uncharged.load(Relaxed)
+    }
+
     #[inline]
     pub(super) fn set_unreported(&self, messages: u64) {
         self.unreported.store(messages, Relaxed);
@@ -727,7 +736,7 @@ impl Inbox {
         let unconsumed = self.unconsumed();
         assert!(self.queued().1 <= unconsumed, "unread messages of {route} count as consumed");
         if scope == Scope::AtRest {
-            assert_eq!(unconsumed, 0, "messages of {route} are unconsumed at rest");
+            assert_eq!(self.unfinished(), 0, "messages of {route} are unconsumed at rest");
         }
         let mut state = self.lock();
         let mut requests = 0;

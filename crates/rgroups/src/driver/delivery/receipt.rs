@@ -106,6 +106,31 @@ impl Receipt {
         Some(queue.charge_exempt(claim.consumed.from, claim.weight, Reliability::of(flags)))
     }
 
+    /// Returns the credit of the messages ahead of their acknowledgement. Fails if the messages of this
+    /// inbox that are in that state would exceed `budget` bytes, unless there are none.
+    pub(crate) fn return_credit(mut self, budget: u64) -> Result<Uncharged, Self> {
+        let Some(binding) = self.inbox.binding() else { return Err(self) };
+        let weight: u64 = self.claims.iter().map(|claim| claim.weight).sum();
+        let add = |total| (total == 0 || total + weight <= budget).then_some(total + weight);
+        if self.inbox.uncharged.fetch_update(Relaxed, Relaxed, add).is_err() {
+            return Err(self);
+        }
+        let mut acknowledgements = Vec::new();
+        for claim in &mut self.claims {
+            if let Reporter::Reader = claim.reporter {
+                let share =
+                    Share::new(&binding.credit, claim.consumed, claim.multicast, claim.weight);
+                claim.reporter = Reporter::Share(share);
+            }
+            if let Reporter::Share(share) = &claim.reporter {
+                acknowledgements.push(share.without_credit());
+            }
+        }
+        let uncharged = Uncharged { inbox: Arc::clone(&self.inbox), weight, acknowledgements };
+        self.ack();
+        Ok(uncharged)
+    }
+
     /// Reports that the application has processed the messages.
     pub fn ack(mut self) {
         self.inbox.release(&mut self.claims, Caller::OnlyQueues);
@@ -116,6 +141,30 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         self.claims.iter_mut().for_each(|claim| claim.degrade(Disposition::Failed));
         self.inbox.release(&mut self.claims, Caller::OnlyQueues);
+    }
+}
+
+/// Messages that the application is processing, and whose credit has been returned. They count against
+/// the budget of their inbox instead. Dropping this reports them as failed.
+#[derive(Debug)]
+pub(crate) struct Uncharged {
+    inbox: Arc<Inbox>,
+    weight: u64,
+    /// Empty for an RPC request, which its response acknowledges.
+    acknowledgements: Vec<Share>,
+}
+
+impl Uncharged {
+    /// Reports that the application has processed the messages.
+    pub(crate) fn ack(mut self) {
+        self.acknowledgements.clear();
+    }
+}
+
+impl Drop for Uncharged {
+    fn drop(&mut self) {
+        self.acknowledgements.iter().for_each(Share::fail);
+        self.inbox.uncharged.fetch_sub(self.weight, Relaxed);
     }
 }
 

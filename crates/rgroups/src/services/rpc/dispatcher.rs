@@ -1,6 +1,5 @@
 //! Reads the inbox of one method, and submits its requests to the [scheduler](super::scheduler).
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
@@ -17,8 +16,6 @@ use crate::driver::task_id::TaskId;
 use crate::log::log;
 use crate::panic::CatchDrop;
 
-/// The most bytes of running requests per method whose credit has been returned.
-const MAX_UNCHARGED_BYTES: u64 = 64_000_000;
 /// The least time between two warnings about the overload of one method.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -32,8 +29,6 @@ pub(super) struct Dispatcher {
     reader: Mutex<Reader>,
     /// The method's index in the scheduler.
     index: usize,
-    /// The size of the running requests whose credit has been returned, in bytes.
-    uncharged_bytes: AtomicU64,
     shedding: Mutex<Shedding>,
 }
 
@@ -57,7 +52,6 @@ impl Dispatcher {
         let dispatcher = Arc::new(Self {
             reader: Mutex::new(Reader::new(Arc::clone(&inbox))),
             index: executor.schedule(|scheduler, _| scheduler.add_method(limits.concurrency)),
-            uncharged_bytes: AtomicU64::new(0),
             shedding: Mutex::default(),
             inbox,
             handler,
@@ -96,23 +90,6 @@ impl Dispatcher {
         }
         drop(reader);
         self.executor.execute(inline);
-    }
-
-    /// Returns whether a running request of this size may return its credit, and counts it if so.
-    pub(super) fn try_uncharge(&self, bytes: u64) -> bool {
-        let add = |total: u64| {
-            if total == 0 || total + bytes <= MAX_UNCHARGED_BYTES {
-                Some(total + bytes)
-            } else {
-                None
-            }
-        };
-        self.uncharged_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
-    }
-
-    /// Reverts [`Dispatcher::try_uncharge`] for a request that has ended.
-    pub(super) fn release_uncharged(&self, bytes: u64) {
-        self.uncharged_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Counts a shed request, and warns unless it has just done so.

@@ -18,10 +18,13 @@ use super::queue::Deadline;
 use super::scheduler::{Demand, Refusal, Slots};
 use super::service::{Handler, error};
 use crate::driver::command_queue::{self, Request};
-use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued};
+use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued, Uncharged};
 use crate::driver::runtime::Task;
 use crate::driver::work::Job;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
+
+/// The most bytes of running requests per method whose credit has been returned.
+const MAX_UNCHARGED_BYTES: u64 = 64_000_000;
 
 /// A request that has left the inbox.
 #[derive(Debug)]
@@ -34,8 +37,6 @@ pub(super) struct Incoming {
     headers: Option<Headers>,
     urgency: Urgency,
     oob: bool,
-    /// The size in bytes.
-    length: usize,
 }
 
 /// For how long a request is worth running.
@@ -70,7 +71,6 @@ impl Incoming {
                     headers: Headers::decode(&r.headers),
                     urgency,
                     oob: r.oob,
-                    length: r.length,
                 })
             }
             Delivery::Message(message) => {
@@ -88,7 +88,6 @@ impl Incoming {
                     headers: Headers::decode(frame.headers),
                     urgency: Urgency::OneWay,
                     oob: message.flags().contains(Flags::OOB),
-                    length: payload.len(),
                 })
             }
             Delivery::Other(_) => None,
@@ -183,7 +182,7 @@ async fn run(
     incoming: Incoming,
     responder: &mut Responder,
 ) -> Result<Reply, Failure> {
-    let Incoming { from, invocation, headers, urgency, length, .. } = incoming;
+    let Incoming { from, invocation, headers, urgency, .. } = incoming;
     let dispatcher = Arc::clone(&responder.dispatcher);
     let shared = &dispatcher.executor.shared;
     let clock = shared.clock;
@@ -215,12 +214,12 @@ async fn run(
     })?;
     let mut outcome = pin!(outcome.instrument(span));
     let deadline = if dispatcher.limits.runs_to_completion { None } else { until };
-    // A handler that never waits needs no timer, and its response returns the credit.
+    // A handler that never waits needs no timer, and its end returns the credit.
     let mut timer = None;
     poll_fn(|cx| {
         let result = dispatcher.inbox.task().enter(|| outcome.as_mut().poll(cx));
-        if result.is_pending() && waits {
-            responder.return_credit(length as u64);
+        if result.is_pending() {
+            responder.return_credit();
         }
         let (Poll::Pending, Some(at)) = (&result, deadline) else { return result };
         // A handler that exhausts the cooperative budget must not starve its timer.
@@ -234,8 +233,7 @@ async fn run(
 #[derive(Debug)]
 enum Credit {
     Held(Receipt),
-    /// The request counts this many bytes against the budget of its method instead.
-    Returned(u64),
+    Returned(Uncharged),
 }
 
 /// Ensures that a request is consumed and gets a response, even if its handler panics or is
@@ -253,25 +251,30 @@ struct Responder {
 }
 
 impl Responder {
-    /// Returns the credit of an awaited request ahead of its response, if the budget allows.
-    fn return_credit(&mut self, bytes: u64) {
-        let (Some(request), Some(Credit::Held(_))) = (self.request, &self.credit) else { return };
-        if !self.dispatcher.try_uncharge(bytes) {
-            return;
+    /// Returns the credit of a running request, if the budget of its method allows.
+    fn return_credit(&mut self) {
+        let held = self.credit.take_if(|credit| matches!(credit, Credit::Held(_)));
+        let Some(Credit::Held(receipt)) = held else { return };
+        match receipt.return_credit(MAX_UNCHARGED_BYTES) {
+            Ok(uncharged) => {
+                self.credit = Some(Credit::Returned(uncharged));
+                if let Some(request) = self.request {
+                    let command = Serve::ReturnCredit(request).detached();
+                    self.dispatcher.executor.shared.commands.push(Request::Command(command));
+                }
+            }
+            Err(receipt) => self.credit = Some(Credit::Held(receipt)),
         }
-        if let Some(Credit::Held(receipt)) = self.credit.replace(Credit::Returned(bytes)) {
-            receipt.ack();
-        }
-        let command = Serve::ReturnCredit(request).detached();
-        self.dispatcher.executor.shared.commands.push(Request::Command(command));
     }
 
     /// Consumes the request and sends its response, unless that has been done.
     fn respond(&mut self, caller: command_queue::Caller) {
+        let has_succeeded = matches!(self.answer, Some(Ok(_)));
         match self.credit.take() {
-            Some(Credit::Held(receipt)) if matches!(self.answer, Some(Ok(_))) => receipt.ack(),
-            Some(Credit::Returned(bytes)) => self.dispatcher.release_uncharged(bytes),
-            Some(Credit::Held(_)) | None => {}
+            Some(Credit::Held(receipt)) if has_succeeded => receipt.ack(),
+            Some(Credit::Returned(uncharged)) if has_succeeded => uncharged.ack(),
+            // Dropping either reports the request as failed.
+            Some(_) | None => {}
         }
         let Some(request) = self.request.take() else { return };
         let cancelled = "the handler panicked or was cancelled before it responded";

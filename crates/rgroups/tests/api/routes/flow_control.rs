@@ -20,6 +20,11 @@ async fn send_within_credit(sender: &Member, slow: &Member, count: usize) {
     slow.expect_consumed(0..count).await;
 }
 
+/// Returns the number of messages whose credit a stalled reader returns: that of a running RPC handler.
+fn uncharged_messages(route: Route) -> usize {
+    usize::from(matches!(route, Route::Rpc(_)))
+}
+
 /// Returns the bytes of multicasts that `member` retains for retransmission.
 async fn retained(member: &Member) -> usize {
     let windows = member.channel.inspect().await.expect("open").windows;
@@ -75,7 +80,8 @@ fn both_sides_charge_the_size_of_a_message_or_the_minimum_cost() {
         let max_framing = if route == Route::Raw { 0 } else { 64 };
         assert!((5_128..=5_128 + max_framing).contains(&charged), "{charged}");
         assert_eq!(a.credit(&a).await.balance, balance);
-        assert_eq!(b.credit(&a).await.unconsumed, charged);
+        let returned = 128 * uncharged_messages(route) as u64;
+        assert_eq!(b.credit(&a).await.unconsumed, charged - returned);
     });
 }
 
@@ -87,6 +93,7 @@ fn only_consumed_messages_return_credit() {
         b.stall();
         let sent = a.send_until_blocked(None, 0).await;
         let window = if route == Route::Raw { CAPACITY } else { CAPACITY * 3 / 4 };
+        let window = window + uncharged_messages(route);
         assert!((window - 2..=window).contains(&sent), "{sent} of {window}");
         b.allow(32);
         let total = a.send_until_blocked(None, sent).await;
@@ -350,7 +357,8 @@ fn gauges_count_unconsumed_messages() {
         let gauges = b.channel.gauges();
         assert_eq!(gauges.events_queued, 19);
         assert!((38_000..44_000).contains(&gauges.events_queued_bytes), "{gauges:?}");
-        assert!((40_000..46_000).contains(&gauges.unconsumed_bytes), "{gauges:?}");
+        let returned = (SIZE * uncharged_messages(route)) as u64;
+        assert!((40_000..46_000).contains(&(gauges.unconsumed_bytes + returned)), "{gauges:?}");
         if STREAMS.contains(&route) {
             assert_eq!(b.channel.stats().msgs_received, 20);
         }
