@@ -45,7 +45,7 @@ pub(crate) struct ViewState {
     /// The members that were not in the largest subgroup of the last merge.
     pub(crate) merged_minority: Vec<Address>,
     /// The members that have announced that they are shutting down.
-    pub(crate) draining: Vec<Uuid>,
+    pub(crate) draining: Arc<[Uuid]>,
     /// Whether the channel has ended.
     pub(crate) closed: bool,
 }

@@ -584,7 +584,7 @@ impl Member {
         if let Some(departing) = notice.body.get() {
             self.departing(now, departing);
         } else if let Some(Draining { members }) = notice.body.get() {
-            self.shared.view.modify(|state| state.draining.clone_from(members));
+            self.shared.view.modify(|state| state.draining = members.as_slice().into());
         } else if let Some(suspicion) = notice.body.get() {
             self.reporter.record_evidence(now, suspicion);
         } else if let Some(request) = notice.body.get() {

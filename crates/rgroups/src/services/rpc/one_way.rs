@@ -2,6 +2,7 @@
 //! messages of a topic.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 
 use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable};
@@ -22,7 +23,7 @@ pub(super) async fn send(
     let deadline = Some(channel.shared().clock.now() + options.timeout);
     let headers = options.headers.with_trace_context().encode();
     let echo = plan.members.contains(&channel.address().0);
-    let draining = channel.shared().view.borrow().draining.clone();
+    let draining = Arc::clone(&channel.shared().view.borrow().draining);
     let mut frame = Vec::with_capacity(32 + route.key().len() + headers.len() + args.len());
     RouteFrame { route: route.key(), echo, headers: &headers, body: &[] }.write(&mut frame);
     OneWayCall::write(&draining, args, &mut frame);

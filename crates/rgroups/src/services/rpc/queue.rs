@@ -17,6 +17,15 @@ const MIN_SAMPLES: u32 = 16;
 const AVERAGED_SAMPLES: u32 = 64;
 /// How often the waiting requests are judged again by the current mean.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+/// The most requests that one step of a review keeps. Each request that ends advances the review, so it
+/// moves through the queue this many times faster than the requests do.
+const REVIEW_STEP: usize = 32;
+
+#[cfg(test)]
+thread_local! {
+    /// How often a request or a queue has been examined, as a measure of cost.
+    pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 /// Identifies a waiting request. Tickets increase in arrival order.
 pub(super) type Ticket = u64;
@@ -48,6 +57,24 @@ pub(super) struct Queue {
     /// A request without a deadline is never shed.
     waiting: BTreeMap<Ticket, Option<Deadline>>,
     congestion: Option<Congestion>,
+    review: Option<Review>,
+}
+
+/// The position of a pass over the waiting requests.
+#[derive(Debug, Default)]
+struct Review {
+    /// The lowest ticket that has not been judged.
+    next: Ticket,
+    /// The number of waiting requests with lower tickets.
+    ahead: usize,
+}
+
+impl Review {
+    fn note_removal(&mut self, ticket: Ticket) {
+        if ticket < self.next {
+            self.ahead -= 1;
+        }
+    }
 }
 
 /// A period in which requests wait or are shed. Only its own service times count, because earlier ones
@@ -75,6 +102,8 @@ impl Congestion {
 
     /// Returns whether a request that will start after `wait` should be kept, and records it if not.
     fn admits(&mut self, deadline: Deadline, wait: Duration, now: Time) -> bool {
+        #[cfg(test)]
+        STEPS.set(STEPS.get() + 1);
         let remaining = deadline.at.since(now);
         // A burst that meets its deadlines has drained within their timeout.
         let is_standing = now.since(self.since) >= deadline.timeout;
@@ -109,11 +138,14 @@ impl Queue {
             last_start: Time::ZERO,
             waiting: BTreeMap::new(),
             congestion: None,
+            review: None,
         }
     }
 
     /// Returns whether the queue is equivalent to a new one.
     pub(super) fn is_idle(&self, now: Time) -> bool {
+        #[cfg(test)]
+        STEPS.set(STEPS.get() + 1);
         self.running == 0 && self.congestion.as_ref().is_none_or(|c| c.lasts_until <= now)
     }
 
@@ -146,6 +178,12 @@ impl Queue {
         let wait = congestion.wait(self.waiting.len(), self.slots, now.since(self.last_start));
         if deadline.is_none_or(|deadline| congestion.admits(deadline, wait, now)) {
             self.waiting.insert(ticket, deadline);
+            // A request that has waited for its caller's slot can be older than others.
+            if let Some(review) = &mut self.review
+                && ticket < review.next
+            {
+                review.ahead += 1;
+            }
         } else {
             verdicts.push_back((ticket, Verdict::Shed));
         }
@@ -159,6 +197,9 @@ impl Queue {
             congestion.record(now.since(started));
         }
         while let Some((ticket, deadline)) = self.waiting.pop_first() {
+            if let Some(review) = &mut self.review {
+                review.note_removal(ticket);
+            }
             if deadline.is_none_or(|deadline| congestion.admits(deadline, Duration::ZERO, now)) {
                 self.running += 1;
                 self.last_start = now;
@@ -172,27 +213,37 @@ impl Queue {
 
     /// Removes a waiting request.
     pub(super) fn remove(&mut self, ticket: Ticket) {
-        self.waiting.remove(&ticket);
+        if self.waiting.remove(&ticket).is_some()
+            && let Some(review) = &mut self.review
+        {
+            review.note_removal(ticket);
+        }
     }
 
-    /// Sheds the waiting requests that the current mean would not admit.
+    /// Continues to shed the waiting requests that the current mean would not admit. Apart from those,
+    /// it examines at most [`REVIEW_STEP`] requests.
     fn review(&mut self, now: Time, verdicts: &mut Verdicts) {
         let Some(congestion) = &mut self.congestion else { return };
-        if now < congestion.next_review {
-            return;
+        if self.review.is_none() && congestion.next_review <= now {
+            congestion.next_review = now + REVIEW_INTERVAL;
+            self.review = Some(Review::default());
         }
-        congestion.next_review = now + REVIEW_INTERVAL;
+        let Some(review) = &mut self.review else { return };
         let elapsed = now.since(self.last_start);
-        let mut ahead = 0;
-        self.waiting.retain(|ticket, deadline| {
-            let wait = congestion.wait(ahead, self.slots, elapsed);
-            let is_kept = deadline.is_none_or(|deadline| congestion.admits(deadline, wait, now));
-            if is_kept {
-                ahead += 1;
+        let end = review.ahead + REVIEW_STEP;
+        while review.ahead < end {
+            let Some((&ticket, &deadline)) = self.waiting.range(review.next..).next() else {
+                self.review = None;
+                return;
+            };
+            review.next = ticket + 1;
+            let wait = congestion.wait(review.ahead, self.slots, elapsed);
+            if deadline.is_none_or(|deadline| congestion.admits(deadline, wait, now)) {
+                review.ahead += 1;
             } else {
-                verdicts.push_back((*ticket, Verdict::Shed));
+                self.waiting.remove(&ticket);
+                verdicts.push_back((ticket, Verdict::Shed));
             }
-            is_kept
-        });
+        }
     }
 }

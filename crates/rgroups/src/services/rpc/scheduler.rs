@@ -66,6 +66,9 @@ enum Stage {
 pub(super) struct Scheduler<T> {
     methods: Vec<Queue>,
     callers: BTreeMap<Uuid, Queue>,
+    /// The number of callers beyond which the idle ones are removed. It is twice the number that
+    /// remained the last time, so the cost per caller is constant.
+    max_callers: usize,
     waiting: BTreeMap<Ticket, Waiting<T>>,
     /// The tickets of the refusable requests in `waiting`.
     refusable: BTreeMap<u64, Ticket>,
@@ -80,6 +83,7 @@ impl<T> Default for Scheduler<T> {
         Self {
             methods: Vec::new(),
             callers: BTreeMap::new(),
+            max_callers: 0,
             waiting: BTreeMap::new(),
             refusable: BTreeMap::new(),
             last_ticket: 0,
@@ -120,8 +124,9 @@ impl<T> Scheduler<T> {
         self.refusable.extend(demand.refusable.map(|id| (id, ticket)));
         let queue = match demand.after {
             Some(caller) => {
-                if !self.callers.contains_key(&caller) {
+                if self.callers.len() > self.max_callers && !self.callers.contains_key(&caller) {
                     self.callers.retain(|_, queue| !queue.is_idle(now));
+                    self.max_callers = 2 * self.callers.len();
                 }
                 self.callers.entry(caller).or_insert_with(|| Queue::new(1))
             }
@@ -225,5 +230,90 @@ impl<T> Scheduler<T> {
                 self.decisions.push_back((request, Decision::Start(slots)));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::queue::STEPS;
+    use super::*;
+    use std::time::Duration;
+
+    const SERVICE_TIME: Duration = Duration::from_millis(100);
+
+    fn demand(after: Option<Uuid>, timeout: Duration) -> Demand {
+        let deadline = Some(Deadline { at: Time::ZERO + timeout, timeout });
+        Demand { method: 0, after, refusable: None, deadline }
+    }
+
+    /// Submits a burst to a method with one slot. Returns when each request started or was refused.
+    fn serve_burst(timeouts: &[Duration]) -> Vec<Result<Time, Time>> {
+        let mut scheduler = Scheduler::default();
+        scheduler.add_method(1);
+        let mut now = Time::ZERO;
+        for (index, timeout) in timeouts.iter().enumerate() {
+            scheduler.submit(index, demand(None, *timeout), false, now);
+        }
+        let mut results = vec![Err(now); timeouts.len()];
+        loop {
+            let mut running = None;
+            while let Some((index, decision)) = scheduler.poll() {
+                match decision {
+                    Decision::Start(slots) => {
+                        results[index] = Ok(now);
+                        running = Some(slots);
+                    }
+                    Decision::Refuse(_) => results[index] = Err(now),
+                }
+            }
+            let Some(slots) = running else { return results };
+            now += SERVICE_TIME;
+            scheduler.finish(slots, now);
+        }
+    }
+
+    #[test]
+    fn cost_per_request_does_not_grow_with_the_queue() {
+        const REQUESTS: usize = 2_000;
+        STEPS.set(0);
+        let results = serve_burst(&[Duration::from_secs(3_600); REQUESTS]);
+        assert!(results.iter().all(Result::is_ok));
+        assert!(STEPS.get() <= 100 * REQUESTS, "{} steps", STEPS.get());
+    }
+
+    #[test]
+    fn hopeless_requests_of_a_long_queue_are_refused_early() {
+        let timeout = Duration::from_secs(20);
+        let mut timeouts = vec![timeout; 5_000];
+        // This one can meet its deadline only if the hopeless ones do not count against it.
+        timeouts.push(2 * timeout);
+        let results = serve_burst(&timeouts);
+        assert!(results[..190].iter().all(Result::is_ok));
+        for result in &results[400..5_000] {
+            assert!(result.is_err_and(|at| at < Time::ZERO + timeout / 4), "{result:?}");
+        }
+        assert!(results[5_000].is_ok());
+    }
+
+    #[test]
+    fn cost_per_caller_does_not_grow_with_their_number_and_idle_ones_are_forgotten() {
+        const CALLERS: usize = 2_000;
+        STEPS.set(0);
+        let mut scheduler = Scheduler::default();
+        scheduler.add_method(usize::MAX);
+        let mut running = VecDeque::new();
+        for number in 0..10 * CALLERS {
+            let demand = demand(Some(Uuid::new(0, number as u64)), Duration::from_secs(1));
+            scheduler.submit((), demand, false, Time::ZERO);
+            let Some(((), Decision::Start(slots))) = scheduler.poll() else {
+                panic!("not started")
+            };
+            running.push_back(slots);
+            if running.len() > CALLERS {
+                scheduler.finish(running.pop_front().unwrap(), Time::ZERO);
+            }
+            assert!(scheduler.callers.len() <= 2 * CALLERS + 1);
+        }
+        assert!(STEPS.get() <= 100 * CALLERS, "{} steps", STEPS.get());
     }
 }
