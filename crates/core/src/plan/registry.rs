@@ -157,8 +157,16 @@ built_in! {
         }
     },
     GmsConfig => Gms,
-    MfcConfig => FlowControl,
-    UfcConfig => FlowControl,
+    MfcConfig => FlowControl {
+        fn capabilities(&self) -> u32 {
+            self.slow_member.capabilities()
+        }
+    },
+    UfcConfig => FlowControl {
+        fn capabilities(&self) -> u32 {
+            self.slow_member.capabilities()
+        }
+    },
     SequencerConfig => Sequencer,
     Frag2Config => Frag2,
     Frag3Config => Frag2,

@@ -53,6 +53,12 @@ pub enum Command {
     /// Suspends or resumes merging; see
     /// [`Group::is_merging_suspended`](crate::Group::is_merging_suspended).
     SuspendMerging(bool),
+    /// Suspends or resumes the admission of joiners; see
+    /// [`Group::is_joining_suspended`](crate::Group::is_joining_suspended).
+    SuspendJoining(bool),
+    /// Asks the coordinator once to remove this member, which keeps running. [`AppEvent::Rejoining`]
+    /// confirms the removal, even if it has happened earlier.
+    RequestExclusion,
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages

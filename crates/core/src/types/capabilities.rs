@@ -135,6 +135,15 @@ pub fn is_store_replica(m: Uuid) -> bool {
     capabilities(m) & STORE_REPLICA != 0
 }
 
+/// The member has receivers excluded that grant it no credit (`slow_member="exclude"`).
+pub const EXCLUDES_SLOW_MEMBERS: u32 = 512;
+
+/// Returns whether `m` has receivers excluded that grant it no credit.
+#[must_use]
+pub fn excludes_slow_members(m: Uuid) -> bool {
+    capabilities(m) & EXCLUDES_SLOW_MEMBERS != 0
+}
+
 /// The process is an observer: it queries the group and never joins it.
 pub const OBSERVER: u32 = 1 << 23;
 
@@ -176,6 +185,7 @@ mod tests {
         assert!(is_administrative(vector(64)));
         assert!(has_store(vector(128)));
         assert!(is_store_replica(vector(256)));
+        assert!(excludes_slow_members(vector(512)));
         assert_eq!(observer(0), Uuid::new(0x7fff_ffff_ffff_8fff, 0x8000_0052_4780_0000));
     }
 

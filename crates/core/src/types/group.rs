@@ -40,6 +40,9 @@ pub struct Group {
     /// Whether this member hides its view from other groups, so that none merges with it. Written by
     /// the admission layer.
     pub is_merging_suspended: bool,
+    /// Whether this member ignores the discovery and join requests of joiners. Written by the
+    /// admission layer.
+    pub is_joining_suspended: bool,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The application's decoders of Java classes.
@@ -90,6 +93,7 @@ impl Group {
             calls_pending: false,
             uses_routes: false,
             is_merging_suspended: false,
+            is_joining_suspended: false,
             wire: crate::wire::Context::default(),
             decoders: &[],
             has_untrusted_sockets: false,
@@ -157,6 +161,7 @@ impl Group {
             GroupChange::PacketPayload(bytes) => self.packet_payload = bytes,
             GroupChange::UsesRoutes => self.uses_routes = true,
             GroupChange::SuspendMerging(suspends) => self.is_merging_suspended = suspends,
+            GroupChange::SuspendJoining(suspends) => self.is_joining_suspended = suspends,
             GroupChange::CallsPending(p) => self.calls_pending = p,
         }
     }
@@ -186,6 +191,8 @@ pub enum GroupChange {
     UsesRoutes,
     /// From the admission layer: sets [`Group::is_merging_suspended`].
     SuspendMerging(bool),
+    /// From the admission layer: sets [`Group::is_joining_suspended`].
+    SuspendJoining(bool),
     /// From the transport: sets [`Group::packet_payload`].
     PacketPayload(usize),
 }

@@ -85,7 +85,7 @@ impl Reporter {
         };
         let conditions = [
             (shared.work.is_draining() || !shared.commands.is_open(), NotReady::ShuttingDown),
-            (self.is_rejoining || node.stack().group().is_merging_suspended, NotReady::Rejoining),
+            (self.is_rejoining || node.stack().group().is_joining_suspended, NotReady::Rejoining),
             (is_fetching_state, NotReady::AwaitingState),
         ];
         let accounts = inspection.multicast_credits.iter().chain(&inspection.unicast_credits);

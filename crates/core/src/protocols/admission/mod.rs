@@ -596,6 +596,10 @@ impl Protocol for Admission {
             Command::ReaderWaits(waits) => self.reader_waits = waits,
             Command::UsesRoutes => cx.change(GroupChange::UsesRoutes),
             Command::SuspendMerging(suspends) => cx.change(GroupChange::SuspendMerging(suspends)),
+            Command::SuspendJoining(suspends) => cx.change(GroupChange::SuspendJoining(suspends)),
+            Command::RequestExclusion => {
+                cx.raise(Dir::Down, MembershipEvent::Exclude([cx.local()].into()));
+            }
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {

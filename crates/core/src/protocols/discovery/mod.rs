@@ -371,7 +371,8 @@ impl Discovery {
         // An rgroups member that looks for other groups needs no response from its own.
         let is_from_own_group =
             !h.initial && wanted.is_none() && is_rgroups(src) && cx.is_member(src);
-        if !addressed || ranked_out || is_from_own_group && self.requests_reach_all() {
+        let is_hidden = h.initial && cx.group().is_joining_suspended;
+        if !addressed || ranked_out || is_hidden || is_from_own_group && self.requests_reach_all() {
             return;
         }
         match h.initial && self.role == Role::Client && is_multicast {

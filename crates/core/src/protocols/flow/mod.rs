@@ -19,6 +19,7 @@ pub use control::FlowControl;
 pub(crate) use credits::MIN_MESSAGE_COST;
 
 use crate::types::attributes::{ByteSize, plain_values};
+use crate::types::capabilities;
 use crate::{Cx, Message, Pool, SendRefusal, wire};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -53,6 +54,16 @@ pub enum SlowMember {
 }
 
 plain_values!(SlowMember => "wait, fail or exclude");
+
+impl SlowMember {
+    /// Returns the capability bits with which a member announces this policy.
+    pub(crate) fn capabilities(self) -> u32 {
+        match self {
+            Self::Exclude => capabilities::EXCLUDES_SLOW_MEMBERS,
+            Self::Wait | Self::Fail => 0,
+        }
+    }
+}
 
 /// The effective settings of MFC or UFC, after the precedence rules are applied.
 #[derive(Clone, Copy, Debug, Default)]

@@ -134,6 +134,7 @@ pub(crate) struct Member {
     router: Router,
     backpressure: Backpressure,
     stalled_readers: StalledReaders,
+    exclusion: stuck_readers::Exclusion,
     /// The send queues whose window may have changed, and is therefore published to the channel's
     /// handles after this turn. `max` caches the maximum credit of each queue.
     dirty_queues: Vec<QueueId>,
@@ -187,6 +188,7 @@ impl Member {
             router: Router::new(Arc::clone(&shared), discard_own),
             backpressure: Backpressure::new(Arc::clone(&shared)),
             stalled_readers: StalledReaders::default(),
+            exclusion: stuck_readers::Exclusion::None,
             shared,
             providers,
             budget,
@@ -758,7 +760,7 @@ impl Member {
     fn install(&mut self, now: Time, v: &rgroups_core::View) {
         let view = View::from_core(v);
         let is_rejoin = self.reporter.is_rejoining;
-        self.end_separation(now, &view);
+        self.review_exclusion(now, v);
         self.report_lost(&self.reporter.history.lost_in(&view));
         if view.is_merge() {
             self.shared.routes.report_gap(&Gap::Separated);

@@ -2,16 +2,32 @@
 //! that has excluded it (docs/internals/flow-control.md).
 
 use super::Member;
-use crate::View;
 use crate::driver::delivery::{Excused, WaitingSenders};
 use crate::driver::report::accounts;
 use crate::log::log;
-use rgroups_core::{Command, Time};
+use crate::{Address, View};
+use rgroups_core::types::capabilities::excludes_slow_members;
+use rgroups_core::{Command, Time, Uuid};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// What a member with stuck readers knows about its exclusion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exclusion {
+    None,
+    /// The readers have blocked a sender that excludes slow members. The notice of that can be lost, so
+    /// this member already avoids merges.
+    Expected {
+        by: Uuid,
+    },
+    /// This member has been excluded, but others may count it as a member. It asks to be removed.
+    Requested,
+    /// This member stays out until its readers make progress.
+    Confirmed,
+}
+
 impl Member {
-    /// Observes the readers, and resumes merging once they read again.
+    /// Observes the readers, and updates the state of the exclusion from their progress.
     pub(super) fn check_readers(&mut self, now: Time) {
         let Self { shared, pending, transfers, .. } = self;
         self.stalled_readers.check(shared, now, || {
@@ -25,15 +41,66 @@ impl Member {
             });
             Excused::Tasks(tasks)
         });
-        if self.stays_out() && !self.stalled_readers.are_stuck(&self.shared, Duration::ZERO) {
-            log!(info, self.shared; "the application reads again, so this member rejoins");
-            self.node.submit(now, Command::SuspendMerging(false));
+        let are_stuck = self.stalled_readers.are_stuck(&self.shared, Duration::ZERO);
+        match self.exclusion {
+            Exclusion::None if are_stuck => {
+                if let Some(by) = self.blocked_excluding_sender() {
+                    self.set_exclusion(now, Exclusion::Expected { by });
+                }
+            }
+            Exclusion::Expected { .. } | Exclusion::Confirmed if !are_stuck => {
+                self.set_exclusion(now, Exclusion::None);
+            }
+            Exclusion::Expected { .. } if self.has_overrun_account() => {
+                self.set_exclusion(now, Exclusion::Requested);
+            }
+            // This continues after the readers have resumed, because the notice reports the messages
+            // that were dropped meanwhile.
+            Exclusion::Requested => self.node.submit(now, Command::RequestExclusion),
+            Exclusion::None | Exclusion::Expected { .. } | Exclusion::Confirmed => {}
         }
     }
 
-    /// Returns whether this member avoids merging with the group that has excluded it.
-    pub(super) fn stays_out(&self) -> bool {
-        self.node.stack().group().is_merging_suspended
+    fn set_exclusion(&mut self, now: Time, exclusion: Exclusion) {
+        let stayed_out = self.stays_out();
+        self.exclusion = exclusion;
+        let stays_out = self.stays_out();
+        if stays_out && !stayed_out {
+            log!(warn, self.shared, code = "RG0454";
+                "staying out of the group until the application reads its messages again"
+            );
+            self.router.drops_others = true;
+        } else if stayed_out && !stays_out {
+            log!(info, self.shared; "the application reads again, so this member rejoins");
+        }
+        self.node.submit(now, Command::SuspendMerging(exclusion != Exclusion::None));
+        self.node.submit(now, Command::SuspendJoining(stays_out));
+    }
+
+    /// Returns whether this member avoids the group that has excluded it.
+    fn stays_out(&self) -> bool {
+        matches!(self.exclusion, Exclusion::Requested | Exclusion::Confirmed)
+    }
+
+    /// Returns another member that waits for the stuck readers, and excludes slow members.
+    fn blocked_excluding_sender(&self) -> Option<Uuid> {
+        let local = self.shared.local.0;
+        let mut candidates = accounts(&self.node)
+            .filter(|account| account.peer != local && excludes_slow_members(account.peer));
+        let blocked = candidates.find(|account| {
+            // Such a sender has no route windows.
+            let sender = WaitingSenders { full_routes: BTreeSet::new(), accounts: vec![*account] };
+            self.stalled_readers.block(&sender, &self.shared, Duration::ZERO)
+        });
+        blocked.map(|account| account.peer)
+    }
+
+    /// Returns whether a sender has exceeded its credit and any overdraft. It then no longer counts this
+    /// member, which overhears its IP multicasts.
+    fn has_overrun_account(&self) -> bool {
+        accounts(&self.node).any(|account| {
+            excludes_slow_members(account.peer) && account.unconsumed / 3 > account.max
+        })
     }
 
     /// Returns whether a sender waits for the readers that have been stuck for `at_least`.
@@ -54,27 +121,44 @@ impl Member {
         self.blocks_senders(timeout)
     }
 
-    /// Suspends merging after an exclusion if this member would block the group again.
+    /// Handles the notice of an exclusion. This member stays out if it would block the group again.
     pub(super) fn stay_out_if_stuck(&mut self, now: Time) {
-        if !self.stays_out() && self.blocks_senders(Duration::ZERO) {
-            log!(warn, self.shared, code = "RG0454";
-                "staying out of the group until the application reads its messages again"
-            );
-            self.node.submit(now, Command::SuspendMerging(true));
-            self.router.drops_others = true;
+        if self.exclusion != Exclusion::None || self.blocks_senders(Duration::ZERO) {
+            self.set_exclusion(now, Exclusion::Confirmed);
         }
     }
 
-    /// Ends the separation if `view`, which is not installed yet, is a merge or adds a member. Staying
-    /// out would keep that member from the group too.
-    pub(super) fn end_separation(&mut self, now: Time, view: &View) {
-        if !self.router.drops_others {
+    /// Updates the state of the exclusion from `view`, which the driver has not installed yet.
+    pub(super) fn review_exclusion(&mut self, now: Time, view: &rgroups_core::View) {
+        if self.exclusion == Exclusion::None && !self.router.drops_others {
             return;
         }
+        let local = self.shared.local.0;
+        let next = View::from_core(view);
         let previous = self.shared.installed_view();
-        if view.is_merge() || view.members().iter().any(|member| !previous.contains(*member)) {
-            self.router.drops_others = false;
-            self.node.submit(now, Command::SuspendMerging(false));
+        let is_alone = next.members().len() == 1;
+        let has_grown =
+            next.is_merge() || next.members().iter().any(|member| !previous.contains(*member));
+        match self.exclusion {
+            Exclusion::None if has_grown => self.router.drops_others = false,
+            Exclusion::None => {}
+            Exclusion::Expected { by } => {
+                if is_alone && self.reporter.history.lost_in(&next).contains(&Address(by)) {
+                    self.set_exclusion(now, Exclusion::Confirmed);
+                } else if view.contains(by) && !view.from_same_view(local, by) {
+                    // The other members of this member's subgroup have merged with the sender's.
+                    self.set_exclusion(now, Exclusion::Requested);
+                } else if has_grown {
+                    self.router.drops_others = false;
+                }
+            }
+            Exclusion::Requested | Exclusion::Confirmed => {
+                if is_alone {
+                    self.set_exclusion(now, Exclusion::Confirmed);
+                } else if has_grown {
+                    self.set_exclusion(now, Exclusion::Requested);
+                }
+            }
         }
     }
 }

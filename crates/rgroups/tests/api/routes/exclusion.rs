@@ -1,31 +1,121 @@
 //! A member that `slow_member="exclude"` has removed stays out until it reads again.
 
-use super::member::group_on;
+use super::member::{Member, group_on};
 use super::route::{Route, TOPIC, payload};
 use super::{CREDITS, SIZE, for_each, set_flow_control};
-use crate::simulated::{ms, secs, size, until};
-use rgroups::{Config, NotReady};
+use crate::simulated::{ms, secs, simulate, size, until};
+use rgroups::testing::{Host, TestNet};
+use rgroups::{Channel, Config, NotReady};
 use tokio::time::sleep;
+
+fn excluding(preset: Config) -> Config {
+    let config = set_flow_control(preset, "max_credits", &CREDITS.to_string());
+    let config = set_flow_control(config, "slow_member", "exclude");
+    set_flow_control(config, "slow_member_timeout", "12000")
+}
+
+fn keep_sending(channel: &Channel, route: Route) {
+    let channel = channel.clone();
+    tokio::spawn(async move {
+        while route.send(&channel, None, payload(0, SIZE)).await.is_ok() {
+            sleep(ms(200)).await;
+        }
+    });
+}
+
+/// A group in which the member at index 1 sends, and another has stopped reading. Only the sender has
+/// the policy `exclude`.
+struct Scenario {
+    hosts: [Host; 3],
+    members: Vec<Member>,
+    config: Config,
+    stuck: usize,
+}
+
+impl Scenario {
+    /// Runs `test` on both transports, with a stuck coordinator and with another stuck member.
+    fn for_each(test: impl AsyncFn(TestNet, Self)) {
+        for (transport, preset) in [("UDP", Config::udp()), ("TCP", Config::tcp([]))] {
+            for stuck in [0, 2] {
+                println!("{transport}, stuck member: {stuck}");
+                simulate(async |net| {
+                    let scenario = Self::start(&net, preset.clone(), stuck).await;
+                    test(net, scenario).await;
+                });
+            }
+        }
+    }
+
+    async fn start(net: &TestNet, preset: Config, stuck: usize) -> Self {
+        let hosts = net.hosts(["A", "B", "C"]);
+        let config = set_flow_control(preset, "max_credits", &CREDITS.to_string());
+        let configs = [config.clone(), excluding(config.clone()), config.clone()];
+        let mut members = Vec::new();
+        for (host, config) in hosts.iter().zip(configs) {
+            members.push(Member::join(host.builder_with(config), TOPIC).await);
+        }
+        until(|| members.iter().all(|member| size(&member.channel) == 3)).await;
+        members[stuck].stall();
+        keep_sending(&members[1].channel, TOPIC);
+        Self { hosts, members, config, stuck }
+    }
+
+    fn sender(&self) -> &Channel {
+        &self.members[1].channel
+    }
+
+    async fn add_member(&mut self, host: &Host) {
+        self.members.push(Member::join(host.builder_with(self.config.clone()), TOPIC).await);
+    }
+
+    /// Separates the stuck member and `companions` from the others, shortly before its exclusion.
+    async fn partition(&self, net: &TestNet, companions: &[&Host]) {
+        sleep(secs(20)).await;
+        assert_eq!(size(self.sender()), 3);
+        let side = companions.iter().copied().chain([&self.hosts[self.stuck]]);
+        net.partition(side, [&self.hosts[1], &self.hosts[2 - self.stuck]]);
+        until(|| size(self.sender()) == 2).await;
+    }
+
+    /// Asserts that the group settles without the stuck member, which returns once it reads.
+    async fn assert_stays_out(&self, may_return_briefly: bool) {
+        let stuck = &self.members[self.stuck];
+        if may_return_briefly {
+            sleep(secs(120)).await;
+        }
+        for _ in 0..24_000 {
+            assert!(!self.sender().view().contains(stuck.address()));
+            sleep(ms(10)).await;
+        }
+        assert_eq!(size(self.sender()), self.members.len() - 1);
+        let unconsumed = stuck.channel.gauges().unconsumed_bytes;
+        assert!(unconsumed <= (CREDITS + SIZE) as u64, "{unconsumed} bytes");
+        let health = stuck.channel.monitor().health().await;
+        assert!(health.not_ready().contains(&NotReady::Rejoining), "{health}");
+        assert!(!health.is_live());
+
+        stuck.resume();
+        let count = self.members.len();
+        until(|| self.members.iter().all(|member| size(&member.channel) == count)).await;
+        assert!(stuck.channel.monitor().health().await.is_ready());
+        sleep(secs(1)).await;
+        let consumed = stuck.consumed().len();
+        until(|| stuck.consumed().len() > consumed).await;
+    }
+}
 
 #[test]
 fn excluded_member_stays_out_until_it_reads_again() {
     // Member 0 is the coordinator.
     for (preset, stuck) in [(Config::udp(), 2), (Config::tcp([]), 2), (Config::udp(), 0)] {
         println!("stuck member: {stuck}");
-        let config = set_flow_control(preset, "max_credits", &CREDITS.to_string());
-        let config = set_flow_control(config, "slow_member", "exclude");
-        let config = set_flow_control(config, "slow_member_timeout", "12000");
+        let config = excluding(preset);
         for_each(&[Route::Raw, TOPIC], async |net, route| {
             let members = group_on(&net.hosts(["A", "B", "C"]), config.clone(), route).await;
             let stuck = &members[stuck];
             let sender = &members[1].channel;
             stuck.stall();
-            let channel = sender.clone();
-            tokio::spawn(async move {
-                while route.send(&channel, None, payload(0, SIZE)).await.is_ok() {
-                    sleep(ms(200)).await;
-                }
-            });
+            keep_sending(sender, route);
             until(|| size(sender) == 2).await;
             let view = sender.view().id();
             sleep(secs(240)).await;
@@ -40,4 +130,77 @@ fn excluded_member_stays_out_until_it_reads_again() {
             assert!(stuck.channel.monitor().health().await.is_ready());
         });
     }
+}
+
+#[test]
+fn member_that_misses_the_notice_of_its_exclusion_stays_out() {
+    // The longer outage lets the stuck member install a view of its own.
+    for outage in [secs(3), secs(90)] {
+        println!("outage: {outage:?}");
+        Scenario::for_each(async |net, scenario| {
+            scenario.partition(&net, &[]).await;
+            sleep(outage).await;
+            net.heal();
+            scenario.assert_stays_out(false).await;
+        });
+    }
+}
+
+#[test]
+fn member_that_misses_the_notice_stops_taking_the_multicasts_that_it_overhears() {
+    simulate(async |net| {
+        let scenario = Scenario::start(&net, Config::udp(), 2).await;
+        sleep(secs(20)).await;
+        net.block(&scenario.hosts[0], &scenario.hosts[2]);
+        until(|| size(scenario.sender()) == 2).await;
+        sleep(secs(3)).await;
+        net.heal();
+        for _ in 0..1_000 {
+            scenario.members[1].send(0..1).await;
+            sleep(ms(20)).await;
+        }
+        let unconsumed = scenario.members[2].channel.gauges().unconsumed_bytes as usize;
+        assert!((2 * CREDITS..5 * CREDITS).contains(&unconsumed), "{unconsumed} bytes");
+    });
+}
+
+#[test]
+fn new_member_does_not_bring_an_excluded_one_back() {
+    Scenario::for_each(async |net, mut scenario| {
+        until(|| size(scenario.sender()) == 2).await;
+        sleep(secs(120)).await;
+        // The new member can reach only the excluded one.
+        let host = net.host("D");
+        net.partition([&host], [&scenario.hosts[1], &scenario.hosts[2 - scenario.stuck]]);
+        scenario.add_member(&host).await;
+        net.heal();
+        scenario.assert_stays_out(false).await;
+    });
+}
+
+#[test]
+fn member_that_is_joined_before_it_learns_of_its_exclusion_leaves_again() {
+    Scenario::for_each(async |net, mut scenario| {
+        let host = net.host("D");
+        scenario.partition(&net, &[&host]).await;
+        scenario.add_member(&host).await;
+        sleep(secs(90)).await;
+        net.heal();
+        scenario.assert_stays_out(true).await;
+    });
+}
+
+#[test]
+fn stuck_member_returns_from_a_partition_if_its_senders_wait() {
+    simulate(async |net| {
+        let hosts = net.hosts(["A", "B"]);
+        let [a, b] = group_on(&hosts, super::config(), TOPIC).await;
+        b.stall();
+        keep_sending(&a.channel, TOPIC);
+        sleep(secs(30)).await;
+        net.partition([&hosts[0]], [&hosts[1]]);
+        until(|| size(&a.channel) == 1 && size(&b.channel) == 1).await;
+        net.heal();
+        until(|| size(&a.channel) == 2).await;
+    });
 }
