@@ -75,16 +75,22 @@ impl Listener {
 }
 
 /// Implements `Stream` and an inherent `next` for a type with the method `poll_item`. Both use the
-/// cooperative budget.
+/// cooperative budget. A stream that reads an inbox also names its field of type `Reader`.
 macro_rules! stream {
-    ([$($generics:tt)*] $type:ty => $item:ty) => {
+    ([$($generics:tt)*] $type:ty => $item:ty $(, $reader:ident)?) => {
         impl<$($generics)*> $type {
             /// Waits for the next item. Returns `None` once the channel is closed.
             ///
             /// # Cancel safety
             /// This method is cancel safe. An item is consumed only when it is returned.
             pub async fn next(&mut self) -> Option<$item> {
-                std::future::poll_fn(|cx| $crate::coop::poll_budgeted(cx, |cx| self.poll_item(cx))).await
+                $(let mut $reader = $crate::driver::delivery::PendingRead::default();)?
+                std::future::poll_fn(|cx| {
+                    let poll = $crate::coop::poll_budgeted(cx, |cx| self.poll_item(cx));
+                    $($reader.note_poll(&self.$reader, poll.is_pending());)?
+                    poll
+                })
+                .await
             }
         }
 

@@ -3,7 +3,7 @@
 //! It is the [reader](crate::driver::delivery) of the unnamed route.
 
 use crate::channel::Owner;
-use crate::driver::delivery::{Delivery, Item, Reader};
+use crate::driver::delivery::{Delivery, Item, PendingRead, Reader};
 use crate::driver::state::StateDigest;
 use crate::{Address, Event, Message, Receipt, coop};
 use futures_core::Stream;
@@ -66,7 +66,13 @@ impl Events {
     /// # Cancel safety
     /// This method is cancel safe. An event is removed from the queue only when it is returned.
     pub async fn next(&mut self) -> Option<Event> {
-        std::future::poll_fn(|cx| self.poll_event(cx)).await
+        let mut read = PendingRead::default();
+        std::future::poll_fn(|cx| {
+            let poll = self.poll_event(cx);
+            read.note_poll(&self.reader, poll.is_pending());
+            poll
+        })
+        .await
     }
 
     /// Appends up to `max` events to `buf`, waiting only if none is ready. A `max` of 0 is treated

@@ -21,6 +21,7 @@ mod providers;
 mod report;
 mod reporter;
 pub(crate) mod runtime;
+mod send_counts;
 mod service;
 pub(crate) mod shared;
 pub(crate) mod size_limits;

@@ -57,8 +57,9 @@ impl TaskId {
 /// It uses that to resolve cycles among readers, and reports those that remain as
 /// [`SendError::Deadlock`](crate::SendError::Deadlock). The assumption is wrong if one task runs a
 /// reader and an unrelated sender concurrently, with `select!`, `join!` or an executor other than
-/// tokio. rgroups notices that once the task polls the stream while a send waits. Wrapping either of
-/// the two in this function is certain, and takes effect from the start.
+/// tokio. rgroups notices that once the task sends while the stream's `next` is pending, or polls the
+/// stream while a send waits. Wrapping either of the two in this function is certain, and takes effect
+/// from the start.
 ///
 /// Do not separate a reader from the replies that it awaits.
 ///

@@ -17,6 +17,11 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
+    /// Returns an operation that was not cancelled.
+    pub(super) fn new(op: OpId) -> Self {
+        Self { op, is_cancelled: false.into() }
+    }
+
     /// Returns whether the operation's future was dropped before it completed.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Relaxed)
@@ -44,7 +49,7 @@ impl WaitingTasks {
     /// Records that the current task waits for `op`.
     pub(crate) fn begin(&self, op: OpId) -> WaitGuard<'_> {
         let task = TaskId::current();
-        let waiting = Arc::new(Waiting { op, is_cancelled: false.into() });
+        let waiting = Arc::new(Waiting::new(op));
         self.lock().insert((task, op), Arc::clone(&waiting));
         self.count_of(task).fetch_add(1, Relaxed);
         WaitGuard { tasks: self, task, waiting, is_complete: false }

@@ -147,4 +147,4 @@ impl ForkMessages {
     }
 }
 
-stream!([] ForkMessages => Result<Message, Gap>);
+stream!([] ForkMessages => Result<Message, Gap>, reader);

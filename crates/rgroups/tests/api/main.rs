@@ -39,6 +39,7 @@ mod random_batches;
 mod random_calls;
 mod random_faults;
 mod random_network;
+mod random_readers;
 mod random_routes;
 mod random_store;
 mod roles;

@@ -12,7 +12,7 @@ mod waits;
 
 use self::rations::Rations;
 use self::reports::Reports;
-use self::wait_graph::{Pauses, WaitGraph};
+use self::wait_graph::{Edges, WaitGraph};
 use self::waits::{LocalWaits, Wait, Waits, credit_blockers};
 use super::command_queue::{Gate, Verdict};
 use super::delivery::Inbox;
@@ -38,6 +38,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a cycle must last, with the reserve used up, before a send fails.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// The interval of the warnings about a cycle that may be a deadlock.
+const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 /// The time after which a send that waits for its route is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
@@ -67,6 +69,8 @@ pub(super) struct Backpressure {
     rations: Rations,
     /// Since when each send has been in a cycle with the reserve used up.
     deadlocked: BTreeMap<OpId, Time>,
+    /// When a cycle through a multiplexed reader is logged, if there is one.
+    next_cycle_warning: Option<Time>,
     /// The consumed messages of JGroups members, which cannot be paused, while the reserve is in use.
     withheld: Vec<Consumed>,
     /// The last [`Command::ReaderWaits`].
@@ -85,6 +89,7 @@ impl Backpressure {
             reserve_size: 0,
             rations: Rations::default(),
             deadlocked: BTreeMap::new(),
+            next_cycle_warning: None,
             withheld: Vec::new(),
             reader_waits: true,
         }
@@ -375,7 +380,7 @@ impl Backpressure {
     ) {
         let has_idle_reader_in_cycle = readers.iter().enumerate().any(|(index, (inbox, _))| {
             !inbox.is_handling()
-                && self.graph.cycle((self.shared.local.0, index), Pauses::Wait).is_some()
+                && self.graph.cycle((self.shared.local.0, index), Edges::All).is_some()
         });
         let reader_waits = has_idle_reader_in_cycle
             || inboxes.iter().any(|inbox| {
@@ -399,13 +404,14 @@ impl Backpressure {
     ) -> (Vec<Arc<Inbox>>, BTreeMap<OpId, Verdict>) {
         let mut in_cycle = Vec::new();
         let mut verdicts = BTreeMap::new();
+        let mut uncertain_cycle = None;
         let earlier = std::mem::take(&mut self.deadlocked);
         let members = node.stack().group().members().len() as u64;
         let credit = self.shared.inbox_limits.credit_per_sender.saturating_mul(members);
         for (index, (inbox, wait)) in readers.iter().enumerate() {
             let start = (self.shared.local.0, index);
             let sends = wait.blocking(inbox);
-            if sends.is_empty() || self.graph.cycle(start, Pauses::Wait).is_none() {
+            if sends.is_empty() || self.graph.cycle(start, Edges::All).is_none() {
                 continue;
             }
             let is_at_gate = self.graph.reader(start).waits_on.is_some();
@@ -426,10 +432,7 @@ impl Backpressure {
                 }
             } else if is_at_gate {
                 verdicts.extend(sends.iter().map(|op| (*op, Verdict::SkipGate)));
-            } else if let Some(cycle) = self.graph.cycle(start, Pauses::Ignored)
-                // The reader of a multiplexed task may be merely slow.
-                && concurrent_send.is_none()
-            {
+            } else if let Some(cycle) = self.graph.cycle(start, Edges::Certain) {
                 for op in sends {
                     let since = earlier.get(&op).copied().unwrap_or(now);
                     self.deadlocked.insert(op, since);
@@ -437,13 +440,31 @@ impl Backpressure {
                         verdicts.insert(op, Verdict::Deadlock(self.describe(&cycle)));
                     }
                 }
+            } else if uncertain_cycle.is_none() {
+                uncertain_cycle = self.graph.cycle(start, Edges::WithoutPauses);
             }
         }
+        self.warn_of_uncertain_cycle(now, uncertain_cycle.as_deref());
         let deadlock = verdicts.values().find(|verdict| matches!(verdict, Verdict::Deadlock(_)));
         if let Some(Verdict::Deadlock(cycle)) = deadlock {
             log!(warn, self.shared, code = "RG0446"; "a send fails because of a deadlock: {cycle}");
         }
         (in_cycle, verdicts)
+    }
+
+    /// Logs a lasting cycle through a multiplexed reader. No send fails, because it may end by itself.
+    fn warn_of_uncertain_cycle(&mut self, now: Time, cycle: Option<&[wait_graph::Node]>) {
+        let Some(cycle) = cycle else {
+            self.next_cycle_warning = None;
+            return;
+        };
+        if now < *self.next_cycle_warning.get_or_insert(now + CONFIRM_AFTER) {
+            return;
+        }
+        self.next_cycle_warning = Some(now + REPEAT_WARNING_AFTER);
+        log!(warn, self.shared, code = "RG0446";
+            "a send waits because of a slow reader or a deadlock: {}", self.describe(cycle)
+        );
     }
 
     fn describe(&self, cycle: &[wait_graph::Node]) -> String {

@@ -28,7 +28,7 @@ pub(super) struct Rations(BTreeMap<u64, Ration>);
 
 impl Rations {
     /// Ends the rations of the readers that have read on. One that did so without a concurrent send
-    /// was waiting for its reply, and no longer counts as multiplexed.
+    /// was waiting for its reply, and is no longer rationed.
     pub(super) fn review(&mut self) {
         self.0.retain(|_, ration| {
             let Some(inbox) = ration.inbox.upgrade() else { return false };

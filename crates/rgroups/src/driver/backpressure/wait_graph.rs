@@ -11,12 +11,14 @@ pub(super) type Node = (Uuid, usize);
 #[derive(Debug, Default)]
 pub(super) struct WaitGraph(pub(super) VecMap<Uuid, WaitStatus>);
 
-/// How a paused route counts.
+/// The edges that a search follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pauses {
-    /// It waits for the reserve to drain, and so for any reader that holds its member's credit.
-    Wait,
-    Ignored,
+pub(super) enum Edges {
+    /// A paused route waits for the reserve to drain, and so for any reader that holds its member's credit.
+    All,
+    WithoutPauses,
+    /// Also omits the edges of multiplexed readers, which may be merely slow.
+    Certain,
 }
 
 impl WaitGraph {
@@ -44,11 +46,11 @@ impl WaitGraph {
     }
 
     /// Returns a shortest cycle through `start`, beginning with it.
-    pub(super) fn cycle(&self, start: Node, pauses: Pauses) -> Option<Vec<Node>> {
+    pub(super) fn cycle(&self, start: Node, edges: Edges) -> Option<Vec<Node>> {
         let mut reached_from = VecMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
-            for next in self.successors(node, pauses) {
+            for next in self.successors(node, edges) {
                 if next == start {
                     let back = std::iter::successors(Some(node), |n| reached_from.get(n).copied());
                     let mut cycle: Vec<Node> = back.collect();
@@ -64,13 +66,16 @@ impl WaitGraph {
         None
     }
 
-    fn successors(&self, node: Node, pauses: Pauses) -> Vec<Node> {
+    fn successors(&self, node: Node, edges: Edges) -> Vec<Node> {
         let reader = self.reader(node);
+        if edges == Edges::Certain && reader.is_multiplexed {
+            return Vec::new();
+        }
         let route = reader.waits_on.as_ref();
         let mut successors = Vec::new();
         for (&member, status) in self.0.iter().filter(|(m, _)| reader.waits_for.contains(m)) {
             successors.extend(self.holders(member, node.0, route));
-            if pauses == Pauses::Wait && route.is_some_and(|route| status.paused.contains(route)) {
+            if edges == Edges::All && route.is_some_and(|route| status.paused.contains(route)) {
                 successors.extend(self.0.keys().flat_map(|at| self.holders(*at, member, None)));
             }
         }

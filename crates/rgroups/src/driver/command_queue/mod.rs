@@ -15,6 +15,7 @@ pub(crate) use self::route_windows::{Dest, RouteWindows};
 
 use self::gate::Parked;
 use super::lender::Lender;
+use super::send_counts::SendCounts;
 use super::task_id::TaskId;
 use crate::Address;
 #[cfg(test)]
@@ -78,6 +79,8 @@ pub(crate) struct CommandQueue {
     asleep: AtomicBool,
     waker: Waker,
     pub(crate) replies: Replies,
+    /// Written under the lock of `state`.
+    pub(super) send_counts: Arc<SendCounts>,
 }
 
 /// The outcome of [`CommandQueue::attempt`].
@@ -149,6 +152,7 @@ impl CommandQueue {
             asleep: AtomicBool::new(false),
             waker,
             replies: Replies::default(),
+            send_counts: Arc::default(),
         }
     }
 
@@ -221,6 +225,7 @@ impl CommandQueue {
         effort: Effort,
     ) -> Attempt {
         let mut state = self.lock();
+        self.send_counts.record();
         if state.phase != Phase::Open {
             return Attempt::Closed;
         }
@@ -267,6 +272,7 @@ impl CommandQueue {
     pub(crate) fn attempt_plain(&self, route: &Route, payload: &mut Bytes) -> bool {
         let cost = send_cost(payload.len());
         let mut state = self.lock();
+        self.send_counts.record();
         let open = state.phase == Phase::Open
             && state.bytes <= LIMIT
             && state.gate.is_open(route, None, cost);

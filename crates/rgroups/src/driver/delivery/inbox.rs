@@ -12,6 +12,7 @@ use crate::Address;
 use crate::driver::command_queue::Caller;
 #[cfg(test)]
 use crate::driver::mutant::Mutant;
+use crate::driver::send_counts::{SendCounts, SendMark};
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
 use crate::driver::waiting_tasks::{Waiting, WaitingTasks};
@@ -85,9 +86,11 @@ pub(crate) struct Inbox {
     /// The [`TaskId`] of the last poll, and whether it returned a message.
     task: AtomicU64,
     is_handling: AtomicBool,
-    /// The newest send of that task that was blocked during a poll. No other lock is taken while this
+    /// The newest send of that task that was concurrent with a read. No other lock is taken while this
     /// one is held.
     concurrent_send: std::sync::Mutex<Option<Arc<Waiting>>>,
+    /// The [`TaskId`] of a task whose earlier `concurrent_send` has shown that it is multiplexed.
+    multiplexed_task: AtomicU64,
     /// Whether the phase is [`Phase::CutOff`], which the reader checks without the lock.
     is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
@@ -108,6 +111,7 @@ pub(super) struct Binding {
     pub(super) queue: SharedQueue,
     pub(super) credit: Arc<HeldCredit>,
     blocked_sends: Arc<WaitingTasks>,
+    send_counts: Arc<SendCounts>,
 }
 
 /// Totals that change whenever a reader takes or consumes a message.
@@ -144,6 +148,7 @@ impl Inbox {
             task: 0.into(),
             is_handling: AtomicBool::new(false),
             concurrent_send: Default::default(),
+            multiplexed_task: 0.into(),
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
             requeued: Default::default(),
@@ -167,6 +172,7 @@ impl Inbox {
             queue: queue.clone(),
             credit,
             blocked_sends: Arc::clone(&shared.routes.blocked_sends),
+            send_counts: Arc::clone(&shared.commands.send_counts),
         };
         if self.binding.set(binding).is_err() {
             return false;
@@ -673,7 +679,28 @@ impl Inbox {
         self.set_task(task);
         if let Some(send) = self.binding().and_then(|binding| binding.blocked_sends.newest_of(task))
         {
-            *self.lock_concurrent_send() = Some(send);
+            self.set_concurrent_send(Some(send));
+        }
+    }
+
+    /// Records a poll of a read that has been pending since `mark`, or begins to wait if that is `None`.
+    /// A task that has sent in between is multiplexed. Returns the mark for the next poll.
+    pub(super) fn note_pending_read(&self, mark: Option<SendMark>) -> Option<SendMark> {
+        let counts = &self.binding()?.send_counts;
+        let task = TaskId::current();
+        if mark.is_some_and(|mark| counts.has_sent_since(task, mark)) {
+            // Such a send may have had no operation. A new id follows all that it could have had.
+            let op = self.shared()?.commands.next_op();
+            self.set_concurrent_send(Some(Arc::new(Waiting::new(op))));
+        }
+        Some(counts.mark(task))
+    }
+
+    fn set_concurrent_send(&self, send: Option<Arc<Waiting>>) {
+        let op = send.as_ref().map(|send| send.op);
+        let previous = std::mem::replace(&mut *self.lock_concurrent_send(), send);
+        if previous.is_some_and(|previous| Some(previous.op) != op && !previous.is_cancelled()) {
+            self.multiplexed_task.store(self.task().0, Relaxed);
         }
     }
 
@@ -681,18 +708,23 @@ impl Inbox {
         self.concurrent_send.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the newest send that was blocked while its task polled this reader. Neither it nor an
-    /// earlier send keeps the reader from reading, and the task is *multiplexed*: it reads and sends
-    /// concurrently.
+    /// Returns the newest send that was blocked while its task polled this reader, or that began while a
+    /// read was pending. Neither it nor an earlier send keeps the reader from reading, and the task is
+    /// *multiplexed*: it reads and sends concurrently.
     ///
     /// A cancelled send does not count. A loop over `select!` cancels it to handle the message.
     pub(crate) fn concurrent_send(&self) -> Option<OpId> {
         self.lock_concurrent_send().as_ref().filter(|send| !send.is_cancelled()).map(|send| send.op)
     }
 
-    /// Assumes again that the sends of the reader's task block it.
+    /// Returns whether the reader's task has ever had a [concurrent send](Inbox::concurrent_send).
+    pub(crate) fn is_multiplexed(&self) -> bool {
+        self.concurrent_send().is_some() || self.multiplexed_task.load(Relaxed) == self.task().0
+    }
+
+    /// Assumes again that the sends of the reader's task may be replies. It still counts as multiplexed.
     pub(crate) fn forget_concurrent_send(&self) {
-        *self.lock_concurrent_send() = None;
+        self.set_concurrent_send(None);
     }
 
     #[inline]

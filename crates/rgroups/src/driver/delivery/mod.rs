@@ -26,7 +26,7 @@ pub(crate) use inbox::{Inbox, Progress};
 pub(crate) use item::{Item, SnapshotRequest};
 pub(crate) use limits::InboxLimits;
 pub(crate) use queue::ExemptCharge;
-pub(crate) use reader::{Delivery, Reader};
+pub(crate) use reader::{Delivery, PendingRead, Reader};
 pub(crate) use reader_drain::ReaderDrain;
 pub use receipt::Receipt;
 pub(crate) use receipt::{Queued, Uncharged};

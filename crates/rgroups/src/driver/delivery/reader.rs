@@ -5,6 +5,7 @@ use super::receipt::{Claim, Receipt, Reporter};
 use super::share::Share;
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
+use crate::driver::send_counts::SendMark;
 use crate::{Address, Event, Message};
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
@@ -21,6 +22,21 @@ pub(crate) enum Delivery {
     Message(Message),
     /// Any item but messages.
     Other(Item),
+}
+
+/// The state of one future that waits for the next item. Its lifetime tells a task that sends beside the
+/// read from one that cancels the read to send.
+#[derive(Debug, Default)]
+pub(crate) struct PendingRead(Option<SendMark>);
+
+impl PendingRead {
+    /// Records a poll of the future.
+    #[inline]
+    pub(crate) fn note_poll(&mut self, reader: &Reader, is_pending: bool) {
+        if is_pending || self.0.is_some() {
+            self.0 = reader.inbox.note_pending_read(self.0);
+        }
+    }
 }
 
 /// Reads an inbox. Dropping it unsubscribes, and fails the messages that it holds.

@@ -224,7 +224,7 @@ fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
     }
 }
 
-stream!([T, C: Decoder<T>] Subscription<T, C> => Item<T>);
+stream!([T, C: Decoder<T>] Subscription<T, C> => Item<T>, reader);
 
 impl<T, C> fmt::Debug for Subscription<T, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -3,8 +3,8 @@
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value};
 use crate::simulated::{ms, secs, simulate};
-use rgroups::topic::{Subscription, Topic};
-use rgroups::{Channel, separate_task};
+use rgroups::topic::{Subscription, Topic, TopicError};
+use rgroups::{Channel, SendError, separate_task};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -31,9 +31,11 @@ async fn read(mut subscription: Subscription<String>, delay: Duration, count: Ar
 }
 
 /// Runs a task on each member for a minute. It gets the counters of its published and its read
-/// messages. Asserts that no task ends, and that the publishers stay within their credit.
+/// messages. Asserts that no task ends, and that the publishers stay within their credit and
+/// `rations` further messages.
 async fn assert_backpressure<F: Future<Output = ()> + Send + 'static>(
     members: [Channel; 2],
+    rations: usize,
     task: impl Fn(Topic<String>, Subscription<String>, [Arc<AtomicUsize>; 2]) -> F,
 ) {
     let counters = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
@@ -44,7 +46,10 @@ async fn assert_backpressure<F: Future<Output = ()> + Send + 'static>(
     let ended = timeout(secs(60), futures_util::future::select_all(tasks)).await;
     assert!(ended.is_err(), "a task has ended");
     let [published, read] = counters.map(|counter| counter.load(Relaxed));
-    assert!(read > 0 && published <= read + 3 * CAPACITY, "{published} published, {read} read");
+    assert!(
+        read > 0 && published <= read + 3 * CAPACITY + rations,
+        "{published} published, {read} read"
+    );
 }
 
 #[test]
@@ -53,7 +58,7 @@ fn publisher_beside_a_slow_reader_waits_without_an_error() {
         println!("delay: {delay:?}");
         simulate(async |net| {
             let members = pair(&net, |builder| builder).await;
-            assert_backpressure(members, |topic, subscription, [published, count]| async move {
+            assert_backpressure(members, 0, |topic, subscription, [published, count]| async move {
                 tokio::select! {
                     () = read(subscription, delay, count) => {}
                     () = publish(topic, published) => {}
@@ -68,7 +73,7 @@ fn publisher_beside_a_slow_reader_waits_without_an_error() {
 fn separate_publisher_may_start_while_the_reader_pauses() {
     simulate(async |net| {
         let members = pair(&net, |builder| builder).await;
-        assert_backpressure(members, |topic, subscription, [published, count]| async move {
+        assert_backpressure(members, 0, |topic, subscription, [published, count]| async move {
             let publishing = async {
                 topic.publish(&payload(0, SIZE)).await.expect("published");
                 sleep(secs(1)).await;
@@ -108,5 +113,86 @@ fn replies_complete_beside_a_publisher_in_the_same_task() {
         for task in tasks {
             task.await.unwrap();
         }
+    });
+}
+
+#[test]
+fn publisher_that_was_never_blocked_before_the_reader_pauses_waits_without_an_error() {
+    simulate(async |net| {
+        let members = pair(&net, |builder| builder).await;
+        net.set_latency(ms(5), ms(0));
+        // While its reader pauses, each publisher gets the reserve once per second.
+        assert_backpressure(
+            members,
+            2 * 45,
+            |topic, subscription, [published, count]| async move {
+                let publishing = async {
+                    sleep(ms(1)).await;
+                    topic.publish(&payload(0, SIZE)).await.expect("published");
+                    sleep(secs(1)).await;
+                    publish(topic, published).await;
+                };
+                tokio::join!(read(subscription, secs(45), count), publishing);
+            },
+        )
+        .await;
+    });
+}
+
+#[test]
+fn replies_to_a_slow_reader_beside_a_publisher_wait_without_an_error() {
+    const LARGE: usize = 15 * SIZE;
+    const REPLIES: usize = 200;
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let (requests, replies) = (topic(&a), topic(&b));
+        let (mut at_a, mut at_b) = (requests.subscribe(), replies.subscribe());
+        tokio::spawn(async move {
+            let reading = async {
+                at_a.next().await;
+                sleep(secs(200)).await;
+                while at_a.next().await.is_some() {}
+            };
+            let publishing = async {
+                for _ in 0..REPLIES {
+                    requests.publish(&payload(0, LARGE)).await.expect("published");
+                }
+            };
+            tokio::join!(reading, publishing);
+        });
+        // A's reader takes this message during a blocked send, which then completes.
+        sleep(secs(1)).await;
+        replies.publish(&payload(1, SIZE)).await.expect("published");
+        sleep(secs(1)).await;
+        for _ in 0..6 {
+            at_b.next().await;
+        }
+        for _ in 0..REPLIES {
+            replies.publish(&payload(1, LARGE)).await.expect("published");
+        }
+    });
+}
+
+#[test]
+fn loop_that_cancels_its_read_to_send_still_detects_a_deadlock() {
+    simulate(async |net| {
+        let members = pair(&net, |builder| builder).await;
+        net.set_latency(ms(5), ms(0));
+        let tasks = members.each_ref().map(|member| {
+            let topic = topic(member);
+            let mut subscription = topic.subscribe();
+            tokio::spawn(async move {
+                while timeout(ms(1), subscription.next()).await.is_err() {
+                    topic.publish(&payload(0, SIZE)).await.expect("published");
+                }
+                loop {
+                    if let Err(error) = topic.publish(&payload(1, SIZE)).await {
+                        return error;
+                    }
+                }
+            })
+        });
+        let error = futures_util::future::select_all(tasks).await.0.unwrap();
+        assert!(matches!(error, TopicError::Send(SendError::Deadlock { .. })), "{error}");
     });
 }
