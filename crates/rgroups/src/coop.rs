@@ -28,10 +28,7 @@ pub fn block_on<F: IntoFuture>(future: F) -> F::Output {
 pub(crate) fn poll_proceed(cx: &mut Context<'_>) -> Poll<RestoreOnPending> {
     if DEADLINE.get().is_some_and(|deadline| deadline <= Instant::now()) {
         DEADLINE.set(None);
-        // Exhaust the budget. The loop is bounded because an unconstrained task has none.
-        for _ in 0..=u8::MAX {
-            ready!(coop::poll_proceed(cx)).made_progress();
-        }
+        exhaust_budget(cx);
     }
     coop::poll_proceed(cx)
 }
@@ -46,6 +43,20 @@ pub(crate) fn poll_budgeted<T>(
     let output = ready!(poll(cx));
     budget.made_progress();
     Poll::Ready(output)
+}
+
+/// Spends the rest of the budget, so that the task yields at its next operation.
+#[cold]
+pub(crate) fn exhaust_budget(cx: &mut Context<'_>) {
+    // The loop is bounded because an unconstrained task has no budget.
+    for _ in 0..=u8::MAX {
+        if !coop::has_budget_remaining() {
+            return;
+        }
+        if let Poll::Ready(unit) = coop::poll_proceed(cx) {
+            unit.made_progress();
+        }
+    }
 }
 
 /// Spends one unit of the budget, and first yields if there is none.

@@ -97,6 +97,8 @@ pub(crate) struct Inbox {
     buffered: [AtomicU64; 2],
     /// The number and the weight of the messages that [still count as queued](super::Queued).
     pub(super) requeued: [AtomicU64; 2],
+    /// The number of readers of the route at the last refill.
+    fan_out: AtomicU64,
     /// The weight of the messages that are [`Uncharged`](super::Uncharged).
     pub(super) uncharged: AtomicU64,
     /// The number of messages that the reader has consumed and not reported yet.
@@ -152,6 +154,7 @@ impl Inbox {
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
             requeued: Default::default(),
+            fan_out: 0.into(),
             uncharged: 0.into(),
             unreported: 0.into(),
         })
@@ -416,6 +419,7 @@ impl Inbox {
         if let Some((queue, cursor)) = &mut subscribed {
             skip_dropped(queue, cursor, &mut state.items);
             position = cursor.position;
+            self.fan_out.store(queue.reader_count() as u64, Relaxed);
         }
         let mut messages = 0;
         let mut bytes = 0;
@@ -488,6 +492,12 @@ impl Inbox {
             *registered = waker.cloned();
         }
         Poll::Pending
+    }
+
+    /// Returns the number of readers of the route at the last refill.
+    #[inline]
+    pub(super) fn fan_out(&self) -> u64 {
+        self.fan_out.load(Relaxed)
     }
 
     /// Reports the consumption of the claimed messages, and empties `claims`.

@@ -314,6 +314,10 @@ impl Queue {
         !self.readers.is_empty()
     }
 
+    pub(super) fn reader_count(&self) -> usize {
+        self.readers.len()
+    }
+
     pub(super) fn readers(&self) -> Vec<Arc<Inbox>> {
         self.readers.values().filter_map(Weak::upgrade).collect()
     }

@@ -6,7 +6,7 @@ use super::share::Share;
 use super::{Inbox, Source};
 use crate::driver::command_queue::Caller;
 use crate::driver::send_counts::SendMark;
-use crate::{Address, Event, Message};
+use crate::{Address, Event, Message, coop};
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
 use rgroups_core::types::message_run::Account;
@@ -15,6 +15,12 @@ use rgroups_core::{Consumed, Disposition, MessageBatch, MessageList, MessageRun,
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+
+/// The number of items that all readers of a route may read before each has yielded once. Any other task
+/// of their runtime can wait for that many.
+const READS_PER_ROUND: u64 = 32_768;
+/// The least share of one reader, which limits the cost of switching tasks.
+const MIN_READS_PER_YIELD: u64 = 8;
 
 /// What [`Reader::take`] returns.
 #[derive(Debug)]
@@ -58,6 +64,8 @@ pub(crate) struct Reader {
     unreported: Vec<Claim>,
     unreported_messages: u64,
     unreported_weight: u64,
+    /// The number of polls that were ready since this reader last made its task yield.
+    ready_polls: u64,
     /// The result of the messages that are unread when the reader is dropped.
     pub(crate) unread_disposition: Disposition,
 }
@@ -83,6 +91,7 @@ impl Reader {
             unreported: Vec::new(),
             unreported_messages: 0,
             unreported_weight: 0,
+            ready_polls: 0,
             unread_disposition: Disposition::Failed,
         }
     }
@@ -116,7 +125,15 @@ impl Reader {
         take: impl FnMut(&mut Self) -> Option<T>,
     ) -> Poll<Option<T>> {
         self.consume(Caller::MayRunTurn);
-        self.next(Some(cx.waker()), take)
+        let next = self.next(Some(cx.waker()), take);
+        self.ready_polls = if next.is_ready() { self.ready_polls + 1 } else { 0 };
+        if self.ready_polls >= MIN_READS_PER_YIELD
+            && self.ready_polls * self.inbox.fan_out() >= READS_PER_ROUND
+        {
+            self.ready_polls = 0;
+            coop::exhaust_budget(cx);
+        }
+        next
     }
 
     /// Like [`Reader::poll_next`], without waiting.

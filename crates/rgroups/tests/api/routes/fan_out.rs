@@ -6,6 +6,8 @@ use crate::simulated::{begin, join, ms, secs, simulate};
 use crate::warnings;
 use rgroups::topic::{Gap, Overflow, Subscription, Topic};
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::sleep;
 
 async fn publish(topic: &Topic<usize>, numbers: Range<usize>) {
@@ -128,5 +130,29 @@ fn stalled_subscriptions_share_one_warning() {
         let warning = warnings::repeated("stalled gateway", "RG0437").await;
         assert!(warning.contains("59 other readers"), "{warning}");
         assert_eq!(warnings::all("stalled gateway", "RG0437").len(), 1);
+    });
+}
+
+#[test]
+fn burst_to_many_subscriptions_lets_other_tasks_run() {
+    const SUBSCRIPTIONS: usize = 4_000;
+    const MESSAGES: usize = 200;
+    simulate(async |net| {
+        let a = join(net.host("A").builder()).await;
+        let topic = a.topic::<usize>("t");
+        let subscriptions: Vec<_> = (0..SUBSCRIPTIONS).map(|_| topic.subscribe()).collect();
+        publish(&topic, 0..MESSAGES).await;
+        let reads = Arc::new(AtomicUsize::new(0));
+        for mut subscription in subscriptions {
+            let reads = Arc::clone(&reads);
+            tokio::spawn(async move {
+                while subscription.next().await.is_some() {
+                    reads.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        // A new task runs once every task that is ready has had its turn.
+        let reads_before = tokio::spawn(async move { reads.load(Relaxed) }).await.unwrap();
+        assert!(reads_before <= 16 * SUBSCRIPTIONS, "a task waited for {reads_before} reads");
     });
 }
