@@ -75,16 +75,17 @@ impl Listener {
 }
 
 /// Implements `Stream` and an inherent `next` for a type with the method `poll_item`. Both use the
-/// cooperative budget. A stream that reads an inbox also names its field of type `Reader`.
+/// cooperative budget. A stream that reads an inbox also names its `Reader`, and the type that
+/// observes the polls of `next`.
 macro_rules! stream {
-    ([$($generics:tt)*] $type:ty => $item:ty $(, $reader:ident)?) => {
+    ([$($generics:tt)*] $type:ty => $item:ty $(, $reader:ident: $pending_read:ty)?) => {
         impl<$($generics)*> $type {
             /// Waits for the next item. Returns `None` once the channel is closed.
             ///
             /// # Cancel safety
             /// This method is cancel safe. An item is consumed only when it is returned.
             pub async fn next(&mut self) -> Option<$item> {
-                $(let mut $reader = $crate::driver::delivery::PendingRead::default();)?
+                $(let mut $reader = <$pending_read>::default();)?
                 std::future::poll_fn(|cx| {
                     let poll = $crate::coop::poll_budgeted(cx, |cx| self.poll_item(cx));
                     $($reader.note_poll(&self.$reader, poll.is_pending());)?

@@ -28,7 +28,7 @@ use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{Header, ProtId, header::ForkHeader};
 
 use crate::channel::cursor::Cursor;
-use crate::driver::delivery::{Delivery, Reader, Routes};
+use crate::driver::delivery::{Delivery, PendingRead, Reader, Routes};
 use crate::topic::Gap;
 use crate::watch::stream;
 use crate::{Channel, ConfigError, Message, Receipt, SendError, coop};
@@ -147,4 +147,4 @@ impl ForkMessages {
     }
 }
 
-stream!([] ForkMessages => Result<Message, Gap>, reader);
+stream!([] ForkMessages => Result<Message, Gap>, reader: PendingRead);

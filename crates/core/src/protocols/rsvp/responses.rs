@@ -53,7 +53,8 @@ impl Responses {
             && *result == new_result
         {
             *last = new_last;
-        } else {
+        } else if entries.last() != Some(&entry) {
+            // A repeated `Loss` would only make the sender visit all its routes again.
             entries.push(entry);
         }
     }

@@ -13,7 +13,7 @@ use super::state::{Inclusion, Progress, StateRequest};
 use super::{Gap, Overflow};
 use crate::channel::{Extension, Owner};
 use crate::codec::{Cbor, Decoder, printable};
-use crate::driver::delivery::{self, Delivery, Inbox, Reader, Routes};
+use crate::driver::delivery::{self, Delivery, Inbox, PendingRead, Reader, Routes};
 use crate::watch::stream;
 use crate::{
     Address, Channel, ChannelBuilder, ConfigError, ConnectError, Headers, Payload, Receipt,
@@ -224,7 +224,7 @@ fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
     }
 }
 
-stream!([T, C: Decoder<T>] Subscription<T, C> => Item<T>, reader);
+stream!([T, C: Decoder<T>] Subscription<T, C> => Item<T>, reader: PendingRead);
 
 impl<T, C> fmt::Debug for Subscription<T, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
