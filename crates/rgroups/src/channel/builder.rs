@@ -570,7 +570,7 @@ impl ChannelBuilder {
                 RouteWindows::new(self.config.plan()),
             ),
             routes: Routes::default(),
-            reported_incidents: super::cursor::ReportedIncidents::default(),
+            reported_incidents: crate::types::cursor::ReportedIncidents::default(),
             size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
             inbox_limits: InboxLimits::new(self.config.plan(), self.inbound_limit),
             stuck_reader_timeout: self.stuck_reader_timeout,

@@ -246,7 +246,7 @@ mod tests {
                 Default::default(),
             ),
             routes: Routes::default(),
-            reported_incidents: crate::channel::cursor::ReportedIncidents::default(),
+            reported_incidents: crate::types::cursor::ReportedIncidents::default(),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
             inbox_limits: InboxLimits { exempt: 1000, credit_per_sender: 0, report_threshold },
             stuck_reader_timeout: None,

@@ -3,7 +3,6 @@
 #[cfg(feature = "unstable")]
 mod admin;
 mod builder;
-pub(crate) mod cursor;
 pub(crate) mod events;
 mod evict;
 #[cfg(feature = "unstable")]
@@ -27,9 +26,9 @@ pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 pub use views::{RoleViews, Views};
 
 use crate::driver::shared::Shared;
+use crate::types::cursor::Cursor;
 use crate::types::stats::{Gauges, SendWindow, Stats};
 use crate::{Address, Config, SendError, View};
-use cursor::Cursor;
 use rgroups_core::node::QueueId;
 use rgroups_core::wire::route::RAW;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};

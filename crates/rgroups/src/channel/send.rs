@@ -1,8 +1,8 @@
 //! Sending under flow control.
 
 use super::Channel;
-use super::cursor::Cursor;
 use crate::driver::command_queue::{Attempt, Charge, Effort, Path, Verdict};
+use crate::types::cursor::Cursor;
 use crate::types::error::{SendError, TrySendError, refusal};
 use crate::{Address, Message, coop};
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Synchronous sends and flushes, which wait for acknowledgements (RSVP).
 
 use super::Channel;
-use super::cursor::Cursor;
 use super::send::{charge_of, dest_of};
 use crate::Flags;
 use crate::coop;
 use crate::driver::command_queue::Path;
+use crate::types::cursor::Cursor;
 use crate::types::error::{SendError, refusal};
 use crate::{Address, Message};
 use bytes::Bytes;

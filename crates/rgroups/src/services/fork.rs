@@ -27,9 +27,9 @@ use rgroups_core::types::metadata::RESERVED_PREFIX;
 use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{Header, ProtId, header::ForkHeader};
 
-use crate::channel::cursor::Cursor;
 use crate::driver::delivery::{Delivery, PendingRead, Reader, Routes};
 use crate::topic::Gap;
+use crate::types::cursor::Cursor;
 use crate::watch::stream;
 use crate::{Channel, ConfigError, Message, Receipt, SendError, coop};
 

@@ -310,16 +310,6 @@ fn close_waits_for_ordered_messages_to_arrive() {
     }
 }
 
-/// Returns a group in which C has failed to process one multicast of B.
-fn after_a_failure(seed: u64) -> Cluster {
-    let mut c = group(seed, StackPlan::udp());
-    c.failing("C", true);
-    send_all(&mut c, "B", 1, &multicast(false, 100));
-    c.run_for(SECOND);
-    c.failing("C", false);
-    c
-}
-
 /// Runs for three seconds, and returns the number of members that `operation` reports as failed.
 fn failures(c: &mut Cluster, operation: MessageId) -> usize {
     c.run_for(3 * SECOND);

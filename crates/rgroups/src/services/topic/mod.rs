@@ -54,10 +54,10 @@ use futures_sink::Sink;
 use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{self, Body};
 
-use crate::channel::cursor::Cursor;
 use crate::codec::{Cbor, Encoder};
 use crate::driver::delivery::{Inbox, Routes};
 use crate::log::log;
+use crate::types::cursor::Cursor;
 use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
