@@ -28,11 +28,11 @@ fn subscribe(channel: &Channel, topic: &str, delay: Duration) {
 }
 
 async fn confirm(topic: &Topic<u32>) -> SyncOutcome {
-    topic.publish_and_wait(&0).await.unwrap()
+    topic.publish_and_wait(&0).await.expect("the message is sent")
 }
 
 async fn flush(channel: &Channel) -> SyncOutcome {
-    channel.flush(Some(secs(10))).await.unwrap()
+    channel.flush(Some(secs(10))).await.expect("the flush starts")
 }
 
 #[track_caller]
@@ -50,7 +50,7 @@ fn assert_failed_earlier(outcome: SyncOutcome, member: &Channel) {
 
 /// Cuts the last host off, and waits until the first member has excluded it.
 async fn isolate_last(net: &TestNet, hosts: &[Host], first: &Channel) {
-    let (last, others) = hosts.split_last().unwrap();
+    let (last, others) = hosts.split_last().expect("there is a host");
     net.partition(others, [last]);
     until(|| size(first) == others.len()).await;
 }
