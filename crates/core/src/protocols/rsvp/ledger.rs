@@ -96,7 +96,10 @@ impl Change {
         };
         match self {
             Self::Departure(peer) => unconfirmed(peer),
-            Self::Separation(peer) => unconfirmed(peer).and(Some(Cause::Separated)),
+            // A message that waited for credit during its join was addressed to it too.
+            Self::Separation(peer) => {
+                unconfirmed(Peer { owed_after: 0, ..peer }).and(Some(Cause::Separated))
+            }
             Self::Return(removed) => {
                 let has_missed =
                     record.last_sent > removed || record.incidents.may_have_departure(member);
