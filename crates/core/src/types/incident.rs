@@ -97,9 +97,8 @@ impl Incidents {
 
     /// Returns whether the set has, or has had to forget, a departure of `member`.
     pub(crate) fn may_have_departure(&self, member: Uuid) -> bool {
-        let mut departures = self.iter().filter(|incident| incident.cause >= Cause::Left);
-        let is_full = departures.by_ref().take(MAX_DEPARTURES).count() == MAX_DEPARTURES;
-        is_full || self.iter().any(|i| i.cause >= Cause::Left && i.member == member)
+        let departures = self.iter().filter(|incident| incident.cause >= Cause::Left);
+        departures.zip(1..).any(|(other, count)| other.member == member || count == MAX_DEPARTURES)
     }
 
     /// Returns the incidents that `keep` accepts.

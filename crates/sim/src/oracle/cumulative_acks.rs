@@ -279,11 +279,10 @@ fn reports_failures(h: &History, index: &Index<'_>, sync_op: &SyncOp<'_>) -> Vec
         let views = h.views_of(*member);
         let had_joined =
             views.iter().any(|(i, view)| i < at && view.contains(h.id(sync_op.caller)));
-        if !had_joined && matches!(sync_op.kind, SyncKind::Flush(_)) {
-            continue;
-        }
+        let precedes_cursor = !had_joined && matches!(sync_op.kind, SyncKind::Flush(_));
+        let exemption = precedes_cursor.then_some(Exemption::SentBeforeJoin);
         let reported = index.reported(h, sync_op, *member, *at);
-        if tally::violates(Invariant::ReportedFailure, reported, None) {
+        if tally::violates(Invariant::ReportedFailure, reported, exemption) {
             let why = format!("{} acknowledged but failed to process #{}", h.name(*member), m.0);
             found.push(sync_op.violation(h, Invariant::ReportedFailure, &why));
         }

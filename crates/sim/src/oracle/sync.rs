@@ -393,13 +393,44 @@ fn listing_error(
     Some(format!("{} is listed as missing, but has left", h.name_of(*departed)))
 }
 
-/// Returns whether the send covers earlier messages, and its sender has removed `member` from a view.
+/// Returns whether the send covers earlier messages, and its sender has removed `member` from a view
+/// before that member had confirmed them.
 fn may_lack_earlier_messages(h: &History, ended_send: &EndedSend<'_>, member: Uuid) -> bool {
     let ended = h.entries[ended_send.to].at;
     let mut views = h.views_of(ended_send.sender);
     views.retain(|(index, _)| h.entries[*index].at <= ended);
+    let removals = views.windows(2).filter(|v| v[0].1.contains(member) && !v[1].1.contains(member));
+    let mut times = removals.map(|pair| h.entries[pair[1].0].at);
     ended_send.level != SyncLevel::OnReceive
-        && views.windows(2).any(|pair| pair[0].1.contains(member) && !pair[1].1.contains(member))
+        && times.any(|time| has_unconfirmed_message(h, ended_send, member, time))
+}
+
+/// Returns whether `member` has not confirmed, at `time`, the last message of the send's stream.
+fn has_unconfirmed_message(h: &History, send: &EndedSend<'_>, member: Uuid, time: Time) -> bool {
+    let is_in_stream = |message: MessageId| {
+        let sent = h.message(message);
+        let is_addressed = match &h.message(send.message).to {
+            Some(_) => sent.to.as_ref().is_some_and(|to| to.contains(&member)),
+            None => sent.to.is_none(),
+        };
+        sent.sender == send.sender && is_addressed
+    };
+    let mut unconfirmed = None;
+    for entry in h.entries.iter().take_while(|entry| entry.at <= time) {
+        match &entry.event {
+            EventKind::Sent(message) if is_in_stream(*message) => unconfirmed = Some(*message),
+            EventKind::Resolved(message, OpResult::Synced(outcome))
+                if unconfirmed == Some(*message)
+                    && matches!(h.message(*message).sync, Some((SyncLevel::OnDeliver, _)))
+                    && outcome.end == SyncEnd::Complete
+                    && outcome.acknowledged.contains(&member) =>
+            {
+                unconfirmed = None;
+            }
+            _ => {}
+        }
+    }
+    unconfirmed.is_some()
 }
 
 fn violation(
@@ -531,6 +562,24 @@ mod tests {
         install(&mut h, A, 4, A, &[A, B]);
         end(&mut h, m, [&[A, B], &[], &[C]]);
         assert_eq!(names(&found(&h)), [Invariant::CompleteOutcome]);
+    }
+
+    #[test]
+    fn former_member_may_be_listed_only_if_it_had_an_unconfirmed_message() {
+        for (has_confirmed, expected) in [(true, &[Invariant::CompleteOutcome][..]), (false, &[])] {
+            let mut h = three_members_in_one_view();
+            let first = begin(&mut h, None);
+            deliver(&mut h, C, first);
+            push(&mut h, C, EventKind::Consumed(first));
+            end(&mut h, first, [&[A, B, C], &[], &[]]);
+            if !has_confirmed {
+                send(&mut h, A, None);
+            }
+            install(&mut h, A, 4, A, &[A, B]);
+            let second = begin(&mut h, None);
+            end(&mut h, second, [&[A, B], &[C], &[]]);
+            assert_eq!(names(&found(&h)), expected);
+        }
     }
 
     #[test]

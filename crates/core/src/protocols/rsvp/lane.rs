@@ -87,17 +87,17 @@ impl Rsvp {
         self.lane_of((cx.local(), m.is_multicast()), m).map(|lane| lane.route)
     }
 
-    /// Enters an outgoing message of the application in the ledger.
-    pub(super) fn record_sent(&mut self, m: &Message, cx: &Cx<'_>) {
+    /// Enters an outgoing message of the application in the ledger, and returns its stream.
+    pub(super) fn record_sent(&mut self, m: &Message, cx: &Cx<'_>) -> Option<Stream> {
         // A message to a subset is entered for each addressee.
         let is_for_subset = m.is_multicast() && m.sync.as_ref().is_some_and(|s| s.to.is_some());
         if m.serial == 0 || m.has(Flags::NO_RELIABILITY) || is_for_subset {
-            return;
+            return None;
         }
-        if let Some(route) = self.route_of(m, cx) {
-            let dest = m.dest.as_ref().and_then(Address::uuid);
-            self.ledger.record_sent(Stream { route, dest });
-        }
+        let dest = m.dest.as_ref().and_then(Address::uuid);
+        let stream = Stream { route: self.route_of(m, cx)?, dest };
+        self.ledger.record_sent(stream);
+        Some(stream)
     }
 
     /// Like [`Rsvp::record_sent`], for a run.

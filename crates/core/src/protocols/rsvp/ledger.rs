@@ -34,10 +34,23 @@ impl Stream {
     }
 }
 
+/// The installation of a view.
+#[derive(Clone, Copy, Debug, Default)]
+struct Installation {
+    /// The number of the view.
+    view: u64,
+    /// The reading of [`Ledger::clock`].
+    time: u64,
+}
+
 /// The progress of a stream, in readings of [`Ledger::clock`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
+    /// When its latest message passed this layer.
     last_sent: u64,
+    /// The number of the latest view in which flow control has admitted a multicast that had passed this
+    /// layer in an earlier view. That multicast is addressed to the members of the later view.
+    admitted_in: Option<u64>,
     /// Every addressee has confirmed the arrival of the messages up to here.
     arrived: u64,
     /// Every addressee has consumed them, or has reported its failure.
@@ -49,14 +62,25 @@ impl Record {
     /// Extends the record, so that it errs towards failure for the stream of `other` too.
     pub(super) fn absorb(&mut self, other: &Self) {
         self.last_sent = self.last_sent.max(other.last_sent);
+        self.admitted_in = self.admitted_in.max(other.admitted_in);
         self.incidents.add(&other.incidents);
+    }
+
+    /// Returns when the latest message was sent, if that was after `installation`.
+    fn last_sent_since(&self, installation: Installation) -> Option<u64> {
+        if self.last_sent > installation.time {
+            return Some(self.last_sent);
+        }
+        let is_admitted_since = self.admitted_in.is_some_and(|view| view >= installation.view);
+        is_admitted_since.then_some(installation.time + 1)
     }
 
     /// Returns the cause to report if `peer` leaves now.
     fn cause_of_departure(&self, peer: &Peer) -> Option<Cause> {
-        if self.last_sent <= self.consumed.max(peer.owed_after) {
+        let last_sent = self.last_sent_since(peer.joined)?;
+        if last_sent <= self.consumed.max(peer.flushed) {
             None
-        } else if self.last_sent <= self.arrived {
+        } else if last_sent <= self.arrived {
             Some(Cause::LeftUnread)
         } else {
             Some(Cause::Left)
@@ -66,8 +90,10 @@ impl Record {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    /// Earlier multicasts precede its join, or a flush has confirmed them.
-    owed_after: u64,
+    /// It is not owed the multicasts that were sent before this view.
+    joined: Installation,
+    /// A flush has confirmed that it has consumed the multicasts up to here.
+    flushed: u64,
     /// The number of the latest view in which, as far as this member knows, the two have come together.
     together_since: u64,
     /// The number of the latest view that this member has installed after a separation from the peer.
@@ -82,8 +108,8 @@ enum Change {
     Departure(Peer),
     /// It stayed in this member's view, but was separated.
     Separation(Peer),
-    /// It is back. It had been removed at this reading of the clock.
-    Return(u64),
+    /// It is back. This view had removed it.
+    Return(Installation),
     /// It lacks a multicast, or a unicast, on an unknown route.
     Loss(Peer, Scope),
 }
@@ -96,13 +122,10 @@ impl Change {
         };
         match self {
             Self::Departure(peer) => unconfirmed(peer),
-            // A message that waited for credit during its join was addressed to it too.
-            Self::Separation(peer) => {
-                unconfirmed(Peer { owed_after: 0, ..peer }).and(Some(Cause::Separated))
-            }
+            Self::Separation(peer) => unconfirmed(peer).and(Some(Cause::Separated)),
             Self::Return(removed) => {
-                let has_missed =
-                    record.last_sent > removed || record.incidents.may_have_departure(member);
+                let has_missed = record.last_sent_since(removed).is_some()
+                    || record.incidents.may_have_departure(member);
                 has_missed.then_some(Cause::Separated)
             }
             Self::Loss(peer, lost) if lost == scope => unconfirmed(peer).and(Some(Cause::Failed)),
@@ -125,8 +148,8 @@ pub(super) struct Ledger {
     /// The last two other members from which a multicast has arrived, and when.
     arrivals: [(Uuid, u64); 2],
     peers: VecMap<Uuid, Peer>,
-    /// The former members, each with the time of its removal.
-    departed: VecDeque<(Uuid, Peer, u64)>,
+    /// The former members, each with the view that has removed it.
+    departed: VecDeque<(Uuid, Peer, Installation)>,
     /// The number of this member's first view.
     first_view: u64,
     /// The number of the latest view that has reunited this member with any other, or 0.
@@ -171,6 +194,12 @@ impl Ledger {
         }
     }
 
+    /// Records that a multicast on `route` has waited for credit until the view with the number `view`.
+    #[cold]
+    pub(super) fn record_late_admission(&mut self, route: u64, view: u64) {
+        self.record(Stream { route, dest: None }).admitted_in = Some(view);
+    }
+
     /// Records the arrival of a multicast of another member.
     #[inline]
     pub(super) fn record_arrival(&mut self, sender: Uuid) {
@@ -184,12 +213,7 @@ impl Ledger {
         if self.records.len() >= MAX_STREAMS && !self.records.contains_key(&stream) {
             self.forget_streams();
         }
-        self.records.entry(stream).or_insert_with(|| {
-            let forgotten = self.forgotten.as_ref().and_then(|all| all.record_of(stream));
-            let Some(record) = forgotten else { return Record::default() };
-            let applies = |i: &Incident| i.scope == stream.scope() && stream.reaches(i.member);
-            Record { incidents: record.incidents.filter(applies), ..*record }
-        })
+        self.records.entry(stream).or_insert_with(|| untracked_record(&self.forgotten, stream))
     }
 
     /// Forgets a quarter of the streams. Those with a failure go last, because it would spread to others.
@@ -210,13 +234,16 @@ impl Ledger {
         self.latest = None;
     }
 
-    pub(super) fn incidents(&mut self, stream: Stream) -> &Incidents {
-        &self.record(stream).incidents
+    pub(super) fn incidents(&self, stream: Stream) -> Incidents {
+        match self.records.get(&stream) {
+            Some(record) => record.incidents.clone(),
+            None => untracked_record(&self.forgotten, stream).incidents,
+        }
     }
 
     /// Records that every addressee has answered the message at `position`.
     pub(super) fn confirm(&mut self, stream: Stream, position: u64, level: SyncLevel) {
-        let record = self.record(stream);
+        let Some(record) = self.records.get_mut(&stream) else { return };
         record.arrived = record.arrived.max(position);
         if level == SyncLevel::OnDeliver {
             record.consumed = record.consumed.max(position);
@@ -258,8 +285,8 @@ impl Ledger {
 
     #[cold]
     pub(super) fn install(&mut self, view: &ViewChange, local: Uuid) {
-        let now = self.tick();
         let number = view.id.id;
+        let now = Installation { view: number, time: self.tick() };
         if view.previous.is_none() {
             self.first_view = number;
         }
@@ -288,7 +315,7 @@ impl Ledger {
     }
 
     /// Updates the entry of a member of `view`. Returns the change if the member was separated.
-    fn admit(&mut self, member: Uuid, view: &ViewChange, now: u64) -> Option<Change> {
+    fn admit(&mut self, member: Uuid, view: &ViewChange, now: Installation) -> Option<Change> {
         let number = view.id.id;
         let is_reunited = view.peer(member) == PeerChange::Reunited && view.previous.is_some();
         let departed = self.departed.iter().position(|(former, ..)| *former == member);
@@ -297,9 +324,9 @@ impl Ledger {
             Some(_) => return None,
             None => match departed.and_then(|index| self.departed.remove(index)) {
                 Some((_, peer, removed)) => (peer, Change::Return(removed)),
-                None if is_reunited => (Peer::default(), Change::Return(0)),
+                None if is_reunited => (Peer::default(), Change::Return(Installation::default())),
                 None => {
-                    let peer = Peer { owed_after: now, together_since: number, ..Peer::default() };
+                    let peer = Peer { joined: now, together_since: number, ..Peer::default() };
                     self.peers.insert(member, peer);
                     return None;
                 }
@@ -347,8 +374,11 @@ impl Ledger {
         let multicasts = self.records.iter().filter(|(stream, _)| stream.dest.is_none());
         let own = multicasts.map(|(_, record)| record);
         let own = own.chain(self.forgotten.as_ref().map(|forgotten| &forgotten.record));
-        let unconfirmed = own.filter(|record| record.last_sent > record.consumed);
-        let last_own = unconfirmed.map(|record| record.last_sent).max().unwrap_or(0);
+        let (mut last_own, mut admitted_in) = (0, None);
+        for record in own.filter(|record| record.last_sent > record.consumed) {
+            last_own = last_own.max(record.last_sent);
+            admitted_in = admitted_in.max(record.admitted_in);
+        }
 
         let mut incidents = Vec::new();
         for &(member, change) in changes {
@@ -356,7 +386,8 @@ impl Ledger {
                 Change::Departure(peer) => {
                     let others = self.arrivals.iter().filter(|(sender, _)| *sender != member);
                     let last_sent = others.map(|(_, at)| *at).fold(last_own, u64::max);
-                    Record { last_sent, ..self.flushes.clone() }.cause_of_departure(&peer)
+                    let record = Record { last_sent, admitted_in, ..self.flushes.clone() };
+                    record.cause_of_departure(&peer)
                 }
                 // This member cannot know whether the other side has sent anything.
                 Change::Separation(_) | Change::Return(_) => Some(Cause::Separated),
@@ -393,7 +424,7 @@ impl Ledger {
         let Some(peer) = self.peers.get_mut(&member) else { return };
         // After a failure, the member may still owe its report to a route.
         if failures == 0 && merged_in <= peer.together_since {
-            peer.owed_after = peer.owed_after.max(position);
+            peer.flushed = peer.flushed.max(position);
         }
         if failures > peer.flush_failures {
             peer.flush_failures = failures;
@@ -406,4 +437,13 @@ impl Ledger {
     pub(super) fn confirm_flush(&mut self, position: u64) {
         self.flushes.consumed = self.flushes.consumed.max(position);
     }
+}
+
+/// Returns the record of a stream that the ledger does not track.
+fn untracked_record(forgotten: &Option<ForgottenStreams>, stream: Stream) -> Record {
+    let Some(record) = forgotten.as_ref().and_then(|all| all.record_of(stream)) else {
+        return Record::default();
+    };
+    let applies = |i: &Incident| i.scope == stream.scope() && stream.reaches(i.member);
+    Record { incidents: record.incidents.filter(applies), ..*record }
 }

@@ -11,6 +11,7 @@
 
 mod acks;
 mod addressees;
+mod admissions;
 mod consumption;
 mod coverage;
 mod flush;
@@ -42,6 +43,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use coverage::StreamState;
 use flush::{FLUSH, Flushes};
+use ledger::Stream;
 use waiting::{Counters, PendingSync};
 
 crate::attributes! {
@@ -88,6 +90,8 @@ pub struct Rsvp {
     syncs: SmallMap<u64, PendingSync>,
     /// Messages that flow control has not admitted yet, by the key of their token.
     queued: SmallMap<u64, send::QueuedCopy>,
+    /// The other multicasts whose senders wait for flow control, likewise.
+    unadmitted: SmallMap<u64, admissions::UnadmittedMulticast>,
     next_key: u64,
     jgroups: jgroups::ExpectedResponses,
     /// The entries of `syncs` that wait with a 16-bit id.
@@ -151,20 +155,26 @@ impl Protocol for Rsvp {
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.close(cx);
         self.close_flushes(cx);
+        self.refuse_unadmitted(cx);
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         self.streams.note_sent(msg);
-        self.record_sent(msg, cx);
+        let stream = self.record_sent(msg, cx);
         let asked = msg.sync.take().map(|s| *s).or_else(|| self.request_from_flags(msg, cx.now));
-        match asked {
-            Some(request) => self.begin(msg, request, cx),
-            None => Flow::Pass,
+        if let Some(request) = asked {
+            return self.begin(msg, request, cx);
         }
+        if let Some(Stream { route, dest: None }) = stream {
+            self.follow_multicast(msg, route, cx);
+        }
+        Flow::Pass
     }
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        let Some(mut copy) = self.queued.remove(&key) else { return };
+        let Some(mut copy) = self.queued.remove(&key) else {
+            return self.end_admission(key, result, cx);
+        };
         if self.queued.len() + 1 == MAX_QUEUED_COPIES {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }
@@ -324,6 +334,7 @@ impl Protocol for Rsvp {
         if check.is_at_rest() {
             check.empty(self.syncs.len(), "synchronous sends");
             check.empty(self.queued.len(), "queued copies");
+            check.empty(self.unadmitted.len(), "unadmitted multicasts");
             check.empty(self.probes.len(), "probes");
             self.losses.check_invariants(check);
         }

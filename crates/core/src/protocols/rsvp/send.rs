@@ -1,6 +1,7 @@
 //! Starts a synchronous send, and follows its message until flow control admits or refuses it.
 
 use super::addressees::{Addressees, Status};
+use super::admissions::Origin;
 use super::jgroups::{RECEIPT, ShortId, uses_envelope};
 use super::ledger::Stream;
 use super::probes::SyncMulticast;
@@ -29,6 +30,8 @@ pub(super) struct QueuedCopy {
     pub(super) id: u64,
     short_id: Option<ShortId>,
     pub(super) dest: Option<Uuid>,
+    /// The origin of a multicast.
+    origin: Option<Origin>,
     /// The token of an operation that waits only for admission (`RSVP_NB`).
     pub(super) caller: Option<SendToken>,
 }
@@ -113,7 +116,7 @@ impl Rsvp {
             incidents: Incidents::default(),
             accounted: Incidents::default(),
         };
-        sync.begin_incidents(&mut self.ledger);
+        sync.begin_incidents(&self.ledger);
         self.syncs.insert(id, sync);
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);
@@ -122,13 +125,15 @@ impl Rsvp {
 
         if !is_subset {
             let dest = msg.dest.as_ref().and_then(Address::uuid);
-            let queued = QueuedCopy { id, short_id, dest, caller: msg.token.take() };
+            let origin = dest.is_none().then(|| Origin::new(route, cx));
+            let queued = QueuedCopy { id, short_id, dest, origin, caller: msg.token.take() };
             msg.token = Some(self.track(queued, op, cx));
             return Flow::Pass;
         }
         let whole = mem::take(msg);
         for member in subset {
-            let queued = QueuedCopy { id, short_id, dest: Some(member), caller: None };
+            let queued =
+                QueuedCopy { id, short_id, dest: Some(member), origin: None, caller: None };
             let mut copy = whole.clone();
             copy.dest = Some(member.into());
             copy.token = Some(self.track(queued, op, cx));
@@ -157,15 +162,23 @@ impl Rsvp {
         Some(self.jgroups.next_id())
     }
 
+    /// Returns an unused key for a token of this layer.
+    pub(super) fn new_key(&mut self) -> u64 {
+        self.next_key += 1;
+        self.next_key
+    }
+
     /// Returns a token that reports to this layer whether `copy` was admitted.
     fn track(&mut self, copy: QueuedCopy, op: Option<OpId>, cx: &mut Cx<'_>) -> SendToken {
-        let key = self.next_key;
-        self.next_key += 1;
+        let key = self.new_key();
         self.queued.insert(key, copy);
         cx.own_token_for(key, op)
     }
 
     pub(super) fn admitted(&mut self, copy: &QueuedCopy, cx: &mut Cx<'_>) {
+        if let Some(origin) = copy.origin {
+            self.record_admission(origin, cx);
+        }
         if let Some(short_id) = copy.short_id {
             self.expect_responses(copy, short_id, cx);
         }

@@ -74,30 +74,26 @@ impl PendingSync {
     }
 
     /// Adds the incidents that are known when the wait begins.
-    pub(super) fn begin_incidents(&mut self, ledger: &mut Ledger) {
+    pub(super) fn begin_incidents(&mut self, ledger: &Ledger) {
         if self.level != SyncLevel::OnReceive {
             self.incidents = self.incidents_with(ledger, |_| true);
         }
     }
 
     /// Adds the incidents of a member that has just answered.
-    fn add_incidents_of(&mut self, member: Uuid, ledger: &mut Ledger) {
+    fn add_incidents_of(&mut self, member: Uuid, ledger: &Ledger) {
         let known = ledger.incidents(self.stream(member));
-        if self.level != SyncLevel::OnReceive && !self.incidents.has_all(known) {
+        if self.level != SyncLevel::OnReceive && !self.incidents.has_all(&known) {
             self.incidents.add(&known.filter(|incident| incident.member == member));
         }
     }
 
     /// Returns the incidents so far, and those of the message's streams that `applies` accepts.
-    fn incidents_with(
-        &self,
-        ledger: &mut Ledger,
-        applies: impl Fn(&Incident) -> bool,
-    ) -> Incidents {
+    fn incidents_with(&self, ledger: &Ledger, applies: impl Fn(&Incident) -> bool) -> Incidents {
         let mut incidents = self.incidents.clone();
         for stream in self.streams() {
             let known = ledger.incidents(stream);
-            if !incidents.has_all(known) {
+            if !incidents.has_all(&known) {
                 incidents.add(&known.filter(&applies));
             }
         }
@@ -231,7 +227,7 @@ impl Rsvp {
         *status = new;
         if new != Status::Received {
             // A member reports in order, so all that it has reported so far precedes this message.
-            sync.add_incidents_of(by, &mut self.ledger);
+            sync.add_incidents_of(by, &self.ledger);
         }
         if new == Status::Failed {
             self.counters.failures_reported += 1;

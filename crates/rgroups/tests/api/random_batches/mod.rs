@@ -53,3 +53,37 @@ fn confirmations_report_what_their_handle_has_not_seen() {
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }
+
+#[test]
+fn oracles_reject_a_hidden_failure_and_an_invented_one() {
+    // This seed has no fault, so every report has one cause.
+    let mut history = scenario::run(4);
+    assert_eq!(oracles::check(&history), [""; 0]);
+    for index in 0..history.confirmations.len() {
+        let call = &mut history.confirmations[index];
+        if !call.outcome.is_complete() {
+            continue;
+        }
+        let (original, caller) = (call.outcome.clone(), call.caller);
+        let is_healthy = call.route() == Some(history::HEALTHY);
+        let outcome = &mut call.outcome;
+        if is_healthy {
+            outcome.failed.push(caller);
+            outcome.failed_earlier.push(caller);
+        } else if !outcome.failed_own.is_empty() {
+            outcome.acknowledged.append(&mut outcome.failed_own);
+        } else {
+            continue;
+        }
+        assert_ne!(oracles::check(&history), [""; 0], "{:?}", history.confirmations[index]);
+        history.confirmations[index].outcome = original;
+    }
+
+    for call in &mut history.confirmations {
+        let outcome = &mut call.outcome;
+        outcome.failed_earlier.clear();
+        let only_earlier = outcome.failed.extract_if(.., |m| !outcome.failed_own.contains(m));
+        outcome.acknowledged.extend(only_earlier);
+    }
+    assert!(oracles::check(&history).iter().any(|why| why.contains("which is not reported")));
+}

@@ -128,7 +128,7 @@ fn passed_by<'a>(
 fn check_causes(history: &History, call: &Confirmation, member: Address) -> Option<String> {
     let outcome = &call.outcome;
     let is_after_fault = history.first_fault.is_some_and(|fault| fault < call.end);
-    if outcome.separated.contains(&member) && !is_after_fault {
+    if outcome.separated.contains(&member) && !may_be_separated(history, call, member) {
         return Some("was never separated".into());
     }
     if !outcome.failed_earlier.contains(&member) {
@@ -151,8 +151,29 @@ fn check_causes(history: &History, call: &Confirmation, member: Address) -> Opti
             && !has_succeeded(message, member, call.end)
     });
     // Limit: lost message of an unknown route.
-    let may_be_any_route = is_after_fault && history.has_total_order;
+    let may_be_any_route = history.has_total_order && has_lost_any_message(history, call, member);
     if has_cause || may_be_any_route { None } else { Some("has failed no earlier message".into()) }
+}
+
+/// Returns whether a view before the end of `call` has excluded `member` or the caller.
+fn may_be_separated(history: &History, call: &Confirmation, member: Address) -> bool {
+    let Some(fault) = history.first_fault else { return false };
+    let mut views = history.views.iter().filter(|(_, time, _)| (fault..call.end).contains(time));
+    views.any(|(.., members)| match call.route() {
+        Some(_) => members.contains(&member) != members.contains(&call.caller),
+        // After a merge, a flush lists all members.
+        None => members.len() < history.members.len(),
+    })
+}
+
+/// Returns whether `member` has never received one of the earlier messages, on any route.
+fn has_lost_any_message(history: &History, call: &Confirmation, member: Address) -> bool {
+    history.first_fault.is_some_and(|fault| fault < call.end)
+        && history.messages.iter().any(|message| {
+            (call.route().is_none() || message.sender == call.caller)
+                && message.start < call.start
+                && !message.handled.contains_key(&member)
+        })
 }
 
 pub(super) fn count_situations(history: &History, counts: &mut BTreeMap<&'static str, u64>) {

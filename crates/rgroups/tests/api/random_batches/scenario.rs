@@ -3,6 +3,7 @@
 use super::history::{self, Confirmation, HEALTHY, Handle, History, ROUTES, Route, Time};
 use crate::random_network::Network;
 use crate::simulated::{ms, secs, size, until};
+use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Item, Subscription, Topic};
 use rgroups::{AckOptions, Address, Channel, Config, Event, Events, Message, SyncEnd};
@@ -63,6 +64,10 @@ fn config(network: Network, has_total_order: bool) -> Config {
         ("MERGE3", "max_interval", "1500ms"),
     ] {
         config = config.set(protocol, attribute, value).expect("valid");
+    }
+    // The test network has no TLS.
+    if !network.uses_tcp() {
+        config = config.with_cluster_key(ClusterKey::from_bytes([7; 32]));
     }
     if has_total_order { config.with_total_order().expect("valid") } else { config }
 }

@@ -1,7 +1,7 @@
 //! A confirmation reports the failures and separations that its handle has not seen yet.
 
 use super::route::payload;
-use crate::simulated::{ms, secs, simulate, size, start, until};
+use crate::simulated::{join, ms, secs, simulate, size, start, until};
 use futures_util::future::join_all;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Item, Topic};
@@ -271,6 +271,35 @@ fn member_that_leaves_during_a_batch_is_listed_unless_it_had_confirmed_everythin
         assert_eq!(confirm(&arrived).await.left, [b.address()]);
         assert_eq!(flush(&a).await.left, [b.address()]);
         assert_success(flush(&a).await);
+    });
+}
+
+#[test]
+fn joiner_that_departs_is_listed_for_a_multicast_that_waited_during_its_join() {
+    simulate(async |net| {
+        let (_, [a]) = start(&net, |builder| builder).await;
+        let (_b, mut events) = net.host("B").builder().connect("test").await.unwrap();
+        let earlier = a.topic::<u32>("earlier");
+        earlier.publish(&1).await.unwrap();
+        let message = || Message::multicast(vec![0; 50_000]);
+        let blocked = loop {
+            let mut send = Box::pin(a.send(message()));
+            if timeout(secs(1), &mut send).await.is_err() {
+                break send;
+            }
+        };
+
+        let host = net.host("C");
+        let joiner = join(host.builder()).await;
+        until(|| size(&a) == 3).await;
+        tokio::spawn(async move { while events.next().await.is_some() {} });
+        blocked.await.unwrap();
+        host.crash();
+        until(|| size(&a) == 2).await;
+
+        let outcome = a.send_and_wait(message(), AckOptions::default()).await.unwrap();
+        assert_eq!(outcome.left, [joiner.address()]);
+        assert_success(confirm(&earlier).await);
     });
 }
 

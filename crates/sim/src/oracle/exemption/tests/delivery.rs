@@ -157,3 +157,22 @@ pub(super) fn acknowledging_member_awaits_a_state(excused: bool) -> Run {
     push(&mut h, A, EventKind::Resolved(m, OpResult::Synced(outcome)));
     Run::new(h, delivery::check, Invariant::CumulativeAck)
 }
+
+/// B fails a multicast of A, and then acknowledges a flush of C.
+pub(super) fn failure_precedes_the_join_of_the_flush_caller(excused: bool) -> Run {
+    let mut h = three_started_nodes();
+    install(&mut h, A, 2, A, &[A, B]);
+    install(&mut h, B, 2, A, if excused { &[A, B] } else { &[A, B, C] });
+    let m = send(&mut h, A, None);
+    deliver(&mut h, A, m);
+    deliver(&mut h, B, m);
+    push(&mut h, B, EventKind::ProcessingFails(true));
+    push(&mut h, B, EventKind::Consumed(m));
+    for member in [A, B, C] {
+        install(&mut h, member, 3, A, &[A, B, C]);
+    }
+    let outcome = SyncOutcome { acknowledged: vec![id(B)], ..SyncOutcome::default() };
+    push(&mut h, C, EventKind::FlushStarted(OpId(1), None));
+    push(&mut h, C, EventKind::FlushEnded(OpId(1), OpResult::Synced(outcome)));
+    Run::new(h, delivery::check, Invariant::ReportedFailure)
+}

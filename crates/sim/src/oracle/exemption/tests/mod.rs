@@ -59,7 +59,10 @@ fn examples(exemption: Exemption) -> &'static [Example] {
         ],
         Exemption::JavaMembers => &[agreement::joiner_runs_jgroups],
         Exemption::NonUniformDelivery => &[agreement::deliverer_raises_not_uniform],
-        Exemption::SentBeforeJoin => &[agreement::send_precedes_the_joiners_view],
+        Exemption::SentBeforeJoin => &[
+            agreement::send_precedes_the_joiners_view,
+            delivery::failure_precedes_the_join_of_the_flush_caller,
+        ],
         Exemption::UnreliableDuplicates => &[delivery::network_duplicates_packets],
         Exemption::DeadlinesDuringFaults => &[membership::coordinator_is_paused_during_the_join],
         Exemption::GroupWithoutSeed => &[membership::coordinator_is_unlisted],
