@@ -59,6 +59,9 @@ pub enum Command {
     /// Asks the coordinator once to remove this member, which keeps running. [`AppEvent::Rejoining`]
     /// confirms the removal, even if it has happened earlier.
     RequestExclusion,
+    /// The readers that hold credit have all made progress, although they may not have reported it yet.
+    /// Flow control tells the waiting senders that would otherwise exclude this member.
+    ReadersProgressed,
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages

@@ -316,6 +316,8 @@ pub enum FlowEvent {
     /// Down, from the admission layer: an operation of the local application is pending, after a turn
     /// in which none was.
     CallsPending,
+    /// Down, from the admission layer: see [`Command::ReadersProgressed`](crate::Command).
+    ReadersProgressed,
     /// Down, from the reliable layers to the transport: this JGroups member has requested a
     /// retransmission, which is its only report of packet loss.
     LossReported(Uuid),

@@ -51,8 +51,7 @@ impl Channel {
     ///    Half of `timeout`, at most 2 s, is reserved for the following steps.
     ///
     ///    Subscriptions and [`Events`](crate::Events) may consume the messages that have arrived. The
-    ///    drain gives up on a stream after a quarter of its time without progress. It gives a
-    ///    subscription that was never polled 100 ms, and then only logs `RG0455`. It ignores the streams
+    ///    drain gives a subscription that was never polled 100 ms, and then only logs `RG0455`. It ignores the streams
     ///    that the calling task reads, and `Events` that were never polled.
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands

@@ -65,8 +65,10 @@ struct State {
     family: Option<Family>,
     /// What its earlier families had reported when it left them.
     inherited: Incidents,
-    /// The family that this handle has joined as a clone.
-    origin: Option<Family>,
+    /// The family of its [variants](Cursor::variant).
+    variants: Option<Family>,
+    /// The families to which it reports when it is dropped.
+    origins: Vec<Family>,
 }
 
 impl State {
@@ -80,6 +82,21 @@ impl State {
 impl Cursor {
     fn state_mut(&mut self) -> &mut State {
         self.state.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the cursor of a *variant*: a handle that stands in for this one with other settings, often
+    /// for a single call. Unlike a clone, it skips only what dropped variants have reported.
+    pub(crate) fn variant(&self) -> Self {
+        let mut original = lock(&self.state);
+        let variants = Arc::clone(original.variants.get_or_insert_default());
+        let mut seen = original.seen.clone();
+        seen.add(&lock(&variants));
+        let mut origins = original.origins.clone();
+        // Only the first is kept, so that a chain of variants does not accumulate them.
+        origins.truncate(1);
+        origins.push(variants);
+        let state = State { seen, origins, ..State::default() };
+        Self { state: Mutex::new(state), has_family: AtomicBool::new(false) }
     }
 
     /// Records that the handle is about to send a message.
@@ -128,8 +145,8 @@ impl Clone for Cursor {
         let state = State {
             seen,
             family: Some(Arc::clone(family)),
-            inherited: Incidents::default(),
-            origin: Some(Arc::clone(family)),
+            origins: vec![Arc::clone(family)],
+            ..State::default()
         };
         Self { state: Mutex::new(state), has_family: AtomicBool::new(true) }
     }
@@ -138,11 +155,14 @@ impl Clone for Cursor {
 impl Drop for Cursor {
     fn drop(&mut self) {
         let state = self.state_mut();
-        let Some(origin) = state.origin.take() else { return };
-        state.family.take_if(|family| Arc::ptr_eq(family, &origin));
+        let Some(first) = state.origins.first() else { return };
+        state.family.take_if(|family| Arc::ptr_eq(family, first));
         state.leave_family();
-        if !state.seen.is_empty() || !state.inherited.is_empty() {
-            let mut reported = lock(&origin);
+        if state.seen.is_empty() && state.inherited.is_empty() {
+            return;
+        }
+        for origin in &state.origins {
+            let mut reported = lock(origin);
             reported.add(&state.inherited);
             reported.add(&state.seen);
         }

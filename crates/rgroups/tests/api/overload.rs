@@ -354,3 +354,31 @@ fn time_in_transit_counts_against_the_deadline_even_of_a_first_call() {
         });
     }
 }
+
+#[test]
+fn method_works_at_its_capacity_for_callers_that_cancel_before_their_deadline() {
+    for percent in [110, 300, 1_000] {
+        simulate(async |net| {
+            let started = Started::default();
+            let (_, [a, b]) = start(&net, |builder| started.serve(builder, 4)).await;
+            let (began, duration, capacity) = (Instant::now(), secs(20), 800);
+            let count = capacity * percent / 100;
+            let calls = (0..count).map(|number| {
+                let (from, to) = (a.clone(), b.address());
+                tokio::spawn(async move {
+                    sleep_until(began + duration * number / count).await;
+                    let result = timeout(ms(500), call(&from, to, 0, 100, secs(30))).await;
+                    result.is_ok_and(|result| result.is_ok())
+                })
+            });
+            let results = join_all(calls).await;
+            let second_half = &results[results.len() / 2..];
+            let served = second_half.iter().filter(|result| matches!(result, Ok(true))).count();
+            assert!(served as u32 >= capacity / 2 * 8 / 10, "{percent} %: {served} calls");
+
+            sleep(secs(1)).await;
+            let burst = (0..400).map(|number| call(&a, b.address(), number, 100, secs(30)));
+            assert!(join_all(burst).await.iter().all(Result::is_ok));
+        });
+    }
+}

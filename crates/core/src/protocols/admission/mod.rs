@@ -600,6 +600,7 @@ impl Protocol for Admission {
             Command::RequestExclusion => {
                 cx.raise(Dir::Down, MembershipEvent::Exclude([cx.local()].into()));
             }
+            Command::ReadersProgressed => cx.raise(Dir::Down, FlowEvent::ReadersProgressed),
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {

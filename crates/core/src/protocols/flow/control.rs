@@ -182,6 +182,7 @@ impl Protocol for FlowControl {
                 }
             }
             (Dir::Down, Event::Flow(FlowEvent::CallsPending)) => self.overdraw_all(cx),
+            (Dir::Down, Event::Flow(FlowEvent::ReadersProgressed)) => self.show_progress(cx),
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
                 self.withdraw(*op, *cause, cx)
             }

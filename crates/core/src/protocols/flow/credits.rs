@@ -395,6 +395,13 @@ impl Incoming {
         (self.ungranted + ahead > 0).then(|| self.grant(ahead, now))
     }
 
+    /// Grants a waiting sender the consumed bytes, or else one byte of overdraft.
+    pub(super) fn minimal_grant(&mut self, now: Time, limits: &CreditLimits) -> Option<u64> {
+        self.pending?;
+        let ahead = self.overdraw(u64::from(self.ungranted == 0), limits);
+        (self.ungranted + ahead > 0).then(|| self.grant(ahead, now))
+    }
+
     /// Extends the overdraft by up to `shortfall` bytes, and returns the increase.
     ///
     /// The overdraft is limited to the maximum credit, and to the unconsumed data that has arrived.

@@ -93,6 +93,16 @@ impl FlowControl {
         }
     }
 
+    /// Restarts the timeout of each waiting sender that excludes slow members.
+    pub(super) fn show_progress(&mut self, cx: &mut Cx<'_>) {
+        let senders = self.accounts.keys().filter(|m| capabilities::excludes_slow_members(**m));
+        for sender in senders.copied().collect::<Vec<_>>() {
+            let Some(account) = self.accounts.get_mut(&sender) else { continue };
+            let grant = account.incoming.minimal_grant(cx.now, &self.settings.limits);
+            self.grant_and_resume(sender, grant, cx);
+        }
+    }
+
     fn overdraw(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
         let grant = a.incoming.overdraw_pending(cx.now, &self.settings.limits);

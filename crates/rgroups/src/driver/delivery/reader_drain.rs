@@ -1,7 +1,6 @@
 //! The part of a shutdown in which streams consume the messages that had arrived.
 
 use super::Inbox;
-use super::inbox::Progress;
 use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
 use crate::log::log;
@@ -14,8 +13,6 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drain waits for the first poll of a stream, whose task may just have been spawned.
 const START_PATIENCE: Duration = Duration::from_millis(100);
-/// A drain gives up on a reader that makes no progress for its own duration divided by this.
-const PATIENCE_DIVISOR: u32 = 4;
 
 /// A reader that has not consumed its backlog yet.
 #[derive(Debug)]
@@ -23,8 +20,6 @@ struct Draining {
     inbox: Arc<Inbox>,
     /// The total number of consumed messages at which it is done.
     target: u64,
-    progress: Progress,
-    last_progress: Time,
 }
 
 impl Draining {
@@ -44,10 +39,8 @@ pub(crate) struct ReaderDrain {
 impl ReaderDrain {
     /// Records the backlogs. Call it on the task that shuts the member down.
     pub(crate) fn begin(shared: &Shared) -> Self {
-        let now = shared.clock.now();
         let mut readers = Vec::new();
         for inbox in shared.routes.backlogged() {
-            let progress = inbox.progress();
             // This task cannot read while it waits, but can finish its streams afterwards.
             let is_own = inbox.task() == TaskId::current();
             // An application that never reads its events has not subscribed to raw messages.
@@ -58,28 +51,20 @@ impl ReaderDrain {
             }
             let (consumed, unconsumed) = inbox.message_counts();
             let target = consumed + unconsumed;
-            readers.push(Draining { inbox, target, progress, last_progress: now });
+            readers.push(Draining { inbox, target });
         }
         Self { readers }
     }
 
-    /// Waits until each reader has consumed its backlog or stopped, at most until `deadline`. Returns
+    /// Waits until each reader has consumed its backlog, at most until `deadline`. Returns
     /// the number of messages that remain, summed over the streams that have been polled.
     pub(crate) async fn finish(mut self, shared: &Shared, deadline: Time) -> u64 {
-        let patience = deadline.since(shared.clock.now()) / PATIENCE_DIVISOR;
+        let start_by = shared.clock.now() + START_PATIENCE;
         loop {
             let now = shared.clock.now();
             self.readers.retain(|reader| reader.remaining() > 0);
-            let mut is_any_reading = false;
-            for reader in &mut self.readers {
-                let progress = reader.inbox.progress();
-                if std::mem::replace(&mut reader.progress, progress) != progress {
-                    reader.last_progress = now;
-                }
-                let limit =
-                    if reader.inbox.was_polled() { patience } else { START_PATIENCE.min(patience) };
-                is_any_reading |= now.since(reader.last_progress) < limit;
-            }
+            let is_any_reading =
+                self.readers.iter().any(|reader| reader.inbox.was_polled() || now < start_by);
             if !is_any_reading || now >= deadline {
                 return self.abandon(shared);
             }

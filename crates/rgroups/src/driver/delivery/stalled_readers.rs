@@ -31,6 +31,15 @@ pub(crate) enum Excused {
     Tasks(BTreeSet<TaskId>),
 }
 
+impl Excused {
+    fn includes(&self, task: TaskId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Tasks(tasks) => tasks.contains(&task),
+        }
+    }
+}
+
 /// The evidence that senders wait for this member.
 #[derive(Debug)]
 pub(crate) struct WaitingSenders {
@@ -48,8 +57,17 @@ struct Observed {
     unconsumed: u64,
     /// The time for which `progress` has not changed.
     stalled_for: Duration,
-    /// The last part of `stalled_for`, in which the reader was not [excused](Excused).
+    /// The part of `stalled_for` in which the reader was not [excused](Excused).
     stuck_for: Duration,
+    is_excused: bool,
+}
+
+impl Observed {
+    /// Returns whether the reader has made no progress for `at_least`, without an excuse. A duration of
+    /// zero asks about the last check only.
+    fn is_stuck(&self, at_least: Duration) -> bool {
+        if at_least.is_zero() { !self.is_excused } else { self.stuck_for >= at_least }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +75,8 @@ pub(crate) struct StalledReaders {
     /// By [`Inbox::id`].
     readers: BTreeMap<u64, Observed>,
     last_check: Time,
+    /// The time since [`StalledReaders::take_progress`] last returned true.
+    since_progress: Duration,
     /// When the warning is repeated, if its cause has lasted since it was logged.
     next_warning: Option<Time>,
     /// The earliest time of the next warning about cut-offs, and those that it will report.
@@ -69,40 +89,63 @@ impl StalledReaders {
     /// warning for all others that are stalled.
     pub(crate) fn check(&mut self, shared: &Shared, now: Time, excused: impl FnOnce() -> Excused) {
         let elapsed = now.since(std::mem::replace(&mut self.last_check, now)).min(MAX_STEP);
+        self.since_progress += elapsed;
         let earlier = std::mem::take(&mut self.readers);
         let excused = if earlier.is_empty() { Excused::All } else { excused() };
         for inbox in shared.routes.holding_credit() {
             let progress = inbox.progress();
             let mut stalled_for = Duration::ZERO;
             let mut stuck_for = Duration::ZERO;
+            let mut is_excused = true;
             if let Some(seen) = earlier.get(&inbox.id()).filter(|seen| seen.progress == progress) {
                 stalled_for = seen.stalled_for + elapsed;
-                if matches!(&excused, Excused::Tasks(tasks) if !tasks.contains(&inbox.task())) {
-                    stuck_for = seen.stuck_for + elapsed;
-                }
+                is_excused = excused.includes(inbox.task());
+                stuck_for = seen.stuck_for + if is_excused { Duration::ZERO } else { elapsed };
             }
-            let is_due = |after| !stuck_for.is_zero() && stuck_for >= after;
+            let is_due = |after| !is_excused && stuck_for >= after;
             if inbox.cut_off_after().is_some_and(is_due) && inbox.cut_off(progress) {
                 self.unreported_cut_offs.get_or_insert_with(|| (inbox.route.clone(), 0)).1 += 1;
                 continue;
             }
             let unconsumed = inbox.unconsumed();
-            let observed = Observed { inbox, progress, unconsumed, stalled_for, stuck_for };
+            let observed =
+                Observed { inbox, progress, unconsumed, stalled_for, stuck_for, is_excused };
             self.readers.insert(observed.inbox.id(), observed);
         }
         self.warn(shared, now);
         self.warn_of_cut_offs(shared, now);
     }
 
-    /// Returns the weight that stuck readers hold on each route. A reader is *stuck* if it has made no
-    /// progress for `at_least`, without an excuse, and will not be cut off.
+    /// Returns whether readers hold credit, and those that have made no progress since the last such
+    /// result hold little of it.
+    pub(crate) fn take_progress(&mut self, shared: &Shared) -> bool {
+        let stalled = self.readers.values().filter(|r| r.stalled_for >= self.since_progress);
+        let held: u64 = held_by(stalled).values().sum();
+        if held > shared.inbox_limits.substantial_backlog() {
+            return false;
+        }
+        self.since_progress = Duration::ZERO;
+        !self.readers.is_empty()
+    }
+
+    /// Returns the most weight of one sender's messages that the readers hold.
+    pub(crate) fn largest_backlog(&self) -> u64 {
+        let routes: BTreeMap<_, _> =
+            self.readers.values().map(|reader| (&reader.inbox.route, &reader.inbox)).collect();
+        let mut senders = BTreeMap::<_, u64>::new();
+        for inbox in routes.values() {
+            for ((sender, _), weight) in &inbox.held_by_route() {
+                *senders.entry(*sender).or_default() += weight;
+            }
+        }
+        senders.into_values().max().unwrap_or(0)
+    }
+
+    /// Returns the weight on each route of the readers that are [stuck](Observed::is_stuck) and will not
+    /// be cut off.
     fn held_by_stuck(&self, at_least: Duration) -> BTreeMap<&Route, u64> {
-        let stuck = self.readers.values().filter(|reader| {
-            !reader.stuck_for.is_zero()
-                && reader.stuck_for >= at_least
-                && reader.inbox.cut_off_after().is_none()
-        });
-        held_by(stuck)
+        let stuck = self.readers.values().filter(|reader| reader.is_stuck(at_least));
+        held_by(stuck.filter(|reader| reader.inbox.cut_off_after().is_none()))
     }
 
     /// Returns whether the readers that have been stuck for `at_least` have a substantial backlog.

@@ -41,6 +41,9 @@ impl Member {
             });
             Excused::Tasks(tasks)
         });
+        if self.stalled_readers.take_progress(&self.shared) {
+            self.node.submit(now, Command::ReadersProgressed);
+        }
         let are_stuck = self.stalled_readers.are_stuck(&self.shared, Duration::ZERO);
         match self.exclusion {
             Exclusion::None if are_stuck => {
@@ -48,7 +51,8 @@ impl Member {
                     self.set_exclusion(now, Exclusion::Expected { by });
                 }
             }
-            Exclusion::Expected { .. } | Exclusion::Confirmed if !are_stuck => {
+            Exclusion::Expected { .. } if !are_stuck => self.set_exclusion(now, Exclusion::None),
+            Exclusion::Confirmed if !are_stuck && self.has_room_for_new_credit() => {
                 self.set_exclusion(now, Exclusion::None);
             }
             Exclusion::Expected { .. } if self.has_overrun_account() => {
@@ -59,6 +63,11 @@ impl Member {
             Exclusion::Requested => self.node.submit(now, Command::RequestExclusion),
             Exclusion::None | Exclusion::Expected { .. } | Exclusion::Confirmed => {}
         }
+    }
+
+    /// Returns whether the backlog is small enough for a merge, which gives each sender new credit.
+    fn has_room_for_new_credit(&self) -> bool {
+        self.stalled_readers.largest_backlog() <= self.shared.inbox_limits.credit_per_sender
     }
 
     fn set_exclusion(&mut self, now: Time, exclusion: Exclusion) {

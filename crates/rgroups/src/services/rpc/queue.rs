@@ -38,6 +38,16 @@ pub(super) struct Deadline {
     pub(super) timeout: Duration,
 }
 
+impl Deadline {
+    fn start(self) -> Time {
+        Time(self.at.0.saturating_sub(self.timeout.as_nanos().try_into().unwrap_or(u64::MAX)))
+    }
+
+    fn shortened_to(self, timeout: Duration) -> Self {
+        if timeout < self.timeout { Self { at: self.start() + timeout, timeout } } else { self }
+    }
+}
+
 /// How a request leaves a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -88,11 +98,47 @@ struct Congestion {
     next_review: Time,
     samples: u32,
     mean: Duration,
+    patience: Patience,
+}
+
+/// How long the callers wait before they cancel, if they have a shorter timeout of their own.
+///
+/// Only the first request of a queue is a sample, and only one between two starts. Neither a cancelled
+/// batch nor a few impatient callers behind a burst can thus shorten the deadlines of others.
+#[derive(Debug, Default)]
+struct Patience {
+    estimate: Option<Duration>,
+    /// The number of samples for the next estimate, the longest of them, and the time of the last.
+    samples: u32,
+    longest: Duration,
+    last_sample: Option<Time>,
+}
+
+impl Patience {
+    fn record(&mut self, waited: Duration, last_start: Time, now: Time) {
+        if self.last_sample.is_some_and(|at| at >= last_start) {
+            return;
+        }
+        self.last_sample = Some(now);
+        self.longest = self.longest.max(waited);
+        self.samples += 1;
+        if self.samples == MIN_SAMPLES {
+            self.samples = 0;
+            self.estimate = Some(std::mem::take(&mut self.longest));
+        }
+    }
 }
 
 impl Congestion {
     fn new(now: Time) -> Self {
-        Self { since: now, lasts_until: now, next_review: now, samples: 0, mean: Duration::ZERO }
+        Self {
+            since: now,
+            lasts_until: now,
+            next_review: now,
+            samples: 0,
+            mean: Duration::ZERO,
+            patience: Patience::default(),
+        }
     }
 
     fn record(&mut self, service_time: Duration) {
@@ -104,6 +150,7 @@ impl Congestion {
     fn admits(&mut self, deadline: Deadline, wait: Duration, now: Time) -> bool {
         #[cfg(test)]
         STEPS.set(STEPS.get() + 1);
+        let deadline = self.patience.estimate.map_or(deadline, |time| deadline.shortened_to(time));
         let remaining = deadline.at.since(now);
         // A burst that meets its deadlines has drained within their timeout.
         let is_standing = now.since(self.since) >= deadline.timeout;
@@ -209,6 +256,16 @@ impl Queue {
             verdicts.push_back((ticket, Verdict::Shed));
         }
         self.review(now, verdicts);
+    }
+
+    /// Records that the caller of a waiting request has cancelled it.
+    pub(super) fn note_cancellation(&mut self, ticket: Ticket, now: Time) {
+        if let Some(congestion) = &mut self.congestion
+            && let Some((&first, Some(deadline))) = self.waiting.first_key_value()
+            && first == ticket
+        {
+            congestion.patience.record(now.since(deadline.start()), self.last_start, now);
+        }
     }
 
     /// Removes a waiting request.

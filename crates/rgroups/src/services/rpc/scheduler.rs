@@ -149,8 +149,19 @@ impl<T> Scheduler<T> {
     /// Refuses the request with this id, if it is waiting.
     pub(super) fn abandon(&mut self, id: u64, now: Time) {
         if let Some(ticket) = self.refusable.get(&id).copied() {
+            if let Some(queue) = self.queue_of(ticket) {
+                queue.note_cancellation(ticket, now);
+            }
             self.refuse(ticket, Refusal::Abandoned, now);
             self.apply_verdicts(now);
+        }
+    }
+
+    fn queue_of(&mut self, ticket: Ticket) -> Option<&mut Queue> {
+        let waiting = self.waiting.get(&ticket)?;
+        match waiting.stage {
+            Stage::Caller(caller) => self.callers.get_mut(&caller),
+            Stage::Method(_) => Some(&mut self.methods[waiting.demand.method]),
         }
     }
 

@@ -36,6 +36,7 @@
 
 mod extents;
 mod frame_buffer;
+mod sink_slot;
 mod state;
 mod subscription;
 
@@ -46,14 +47,15 @@ pub use subscription::{Item, Subscription, TopicMessage};
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_sink::Sink;
 use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{self, Body};
 
+use self::sink_slot::SinkSlot;
 use crate::codec::{Cbor, Encoder};
 use crate::driver::delivery::{Inbox, Routes};
 use crate::log::log;
@@ -61,8 +63,6 @@ use crate::types::cursor::Cursor;
 use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
-
-type Publishing = Pin<Box<dyn Future<Output = Result<(), TopicError>> + Send>>;
 
 /// A handle to a topic whose messages are of type `T`. Created by [`Channel::topic`].
 ///
@@ -77,8 +77,7 @@ pub struct Topic<T, C = Cbor> {
     echo: bool,
     headers: Headers,
     cursor: Cursor,
-    /// The message that the sink is sending. The mutex only makes the handle `Sync`.
-    sending: Mutex<Option<Publishing>>,
+    sink: SinkSlot,
     types: PhantomData<fn(T) -> (T, C)>,
 }
 
@@ -162,22 +161,22 @@ impl Channel {
             route,
             echo: true,
             headers: Headers::new(),
-            sending: Mutex::new(None),
+            sink: SinkSlot::default(),
             types: PhantomData,
         }
     }
 }
 
 impl<T, C> Topic<T, C> {
-    fn duplicate<D>(&self) -> Topic<T, D> {
+    fn duplicate(&self, cursor: Cursor) -> Self {
         Topic {
             channel: self.channel.clone_without_cursor(),
-            cursor: self.cursor.clone(),
+            cursor,
             name: Arc::clone(&self.name),
             route: self.route.clone(),
             echo: self.echo,
             headers: self.headers.clone(),
-            sending: Mutex::new(None),
+            sink: SinkSlot::default(),
             types: PhantomData,
         }
     }
@@ -197,13 +196,14 @@ impl<T, C> Topic<T, C> {
     /// Returns a handle that encodes and decodes with another codec.
     #[must_use]
     pub fn with_codec<D>(self) -> Topic<T, D> {
-        self.duplicate()
+        let Self { channel, name, route, echo, headers, cursor, sink, types: _ } = self;
+        Topic { channel, name, route, echo, headers, cursor, sink, types: PhantomData }
     }
 
     /// Returns a handle whose messages carry `headers`. Default: none.
     #[must_use]
     pub fn with_headers(&self, headers: Headers) -> Self {
-        Self { headers, ..self.clone() }
+        Self { headers, ..self.duplicate(self.cursor.variant()) }
     }
 
     /// Subscribes to the messages that are delivered from now on. To miss none after the join, use
@@ -223,14 +223,6 @@ impl<T, C> Topic<T, C> {
         };
         Subscription::new(inbox, self.channel.clone().into())
     }
-
-    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
-        let sending = self.sending.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let result = sending.as_mut().map_or(Poll::Ready(Ok(())), |send| send.as_mut().poll(cx));
-        let result = ready!(result);
-        *sending = None;
-        Poll::Ready(result)
-    }
 }
 
 impl<T, C: Encoder<T>> Topic<T, C> {
@@ -245,7 +237,11 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         &'a self,
         value: &T,
     ) -> impl Future<Output = Result<(), TopicError>> + Send + use<'a, T, C> {
-        send(&self.channel, &self.route, self.frame(value))
+        let frame = self.frame(value);
+        async move {
+            self.sink.wait().await;
+            send(&self.channel, &self.route, frame).await
+        }
     }
 
     /// Publishes a message if that is possible without waiting, like [`Channel::try_send`].
@@ -255,6 +251,9 @@ impl<T, C: Encoder<T>> Topic<T, C> {
     /// [`Topic::publish`].
     pub fn try_publish(&self, value: &T) -> Result<(), TopicError> {
         let full = |blocked_on| TopicError::Full { topic: self.name.to_string(), blocked_on };
+        if !self.sink.try_finish() {
+            return Err(full(None));
+        }
         self.channel.try_send_wire(message(self.frame(value)?), &self.route, full)
     }
 
@@ -288,10 +287,11 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         value: &T,
         options: AckOptions,
     ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
-        let Self { channel, route, cursor, .. } = self;
+        let Self { channel, route, cursor, sink, .. } = self;
         let frame = self.frame(value);
         async move {
             let frame = coop::charge_error(frame).await?;
+            sink.wait().await;
             let result = channel.send_synchronously(message(frame), route, options).await?;
             Ok(channel.outcome(result, route, cursor)?)
         }
@@ -344,7 +344,7 @@ impl<T, C: Encoder<T>> Sink<T> for Topic<T, C> {
     type Error = TopicError;
 
     fn poll_ready(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
-        self.get_mut().poll_sent(cx)
+        self.get_mut().sink.poll_result(cx)
     }
 
     fn start_send(self: Pin<&mut Self>, value: T) -> Result<(), TopicError> {
@@ -352,23 +352,22 @@ impl<T, C: Encoder<T>> Sink<T> for Topic<T, C> {
         let frame = this.frame(&value);
         let channel = this.channel.clone_without_cursor();
         let route = this.route.clone();
-        this.sending =
-            Mutex::new(Some(Box::pin(async move { send(&channel, &route, frame).await })));
+        this.sink.set(async move { send(&channel, &route, frame).await });
         Ok(())
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
-        self.get_mut().poll_sent(cx)
+        self.get_mut().sink.poll_result(cx)
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), TopicError>> {
-        self.get_mut().poll_sent(cx)
+        self.get_mut().sink.poll_result(cx)
     }
 }
 
 impl<T, C> Clone for Topic<T, C> {
     fn clone(&self) -> Self {
-        self.duplicate()
+        self.duplicate(self.cursor.clone())
     }
 }
 

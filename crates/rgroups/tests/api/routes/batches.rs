@@ -2,10 +2,12 @@
 
 use super::route::payload;
 use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use futures_util::SinkExt;
 use futures_util::future::join_all;
+use rgroups::codec::Cbor;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Item, Topic};
-use rgroups::{AckOptions, Channel, Message, SyncEnd, SyncLevel, SyncOutcome};
+use rgroups::{AckOptions, Channel, Headers, Message, SyncEnd, SyncLevel, SyncOutcome};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -130,6 +132,47 @@ fn clones_per_request_do_not_repeat_a_failure_forever() {
         template.publish(&1).await.unwrap();
         assert_success(confirm(&template.clone()).await);
         assert_failed_earlier(confirm(&template).await, &b);
+    });
+}
+
+#[test]
+fn handle_with_headers_reports_what_its_original_would() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, |builder| builder).await;
+        subscribe(&b, "orders", ms(0));
+        let topic = a.topic::<u32>("orders");
+        let headers = || Headers::new().with("batch", "end");
+        topic.publish(&POISON).await.unwrap();
+        assert_failed_earlier(confirm(&topic.clone()).await, &b);
+        assert_failed_earlier(confirm(&topic.with_headers(headers())).await, &b);
+        assert_success(confirm(&topic.with_headers(headers())).await);
+
+        topic.publish(&POISON).await.unwrap();
+        let request = || topic.clone().with_headers(headers());
+        assert_failed_earlier(confirm(&request()).await, &b);
+        assert_success(confirm(&request()).await);
+        assert_failed_earlier(confirm(&topic.with_codec::<Cbor>()).await, &b);
+    });
+}
+
+#[test]
+fn publish_follows_the_message_that_the_sink_holds() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, |builder| builder).await;
+        subscribe(&b, "orders", ms(0));
+        let mut topic = a.topic::<u32>("orders");
+        topic.feed(POISON).await.unwrap();
+        assert_failed_earlier(confirm(&topic).await, &b);
+
+        let mut subscription = b.topic::<u32>("orders").subscribe();
+        topic.feed(1).await.unwrap();
+        topic.publish(&2).await.unwrap();
+        topic.feed(3).await.unwrap();
+        topic.try_publish(&4).unwrap();
+        topic.flush().await.unwrap();
+        for expected in 1..=4 {
+            assert_eq!(super::value(subscription.next().await), Ok(expected));
+        }
     });
 }
 

@@ -44,7 +44,19 @@ fn shutdown_reports_what_a_slow_or_stuck_reader_has_left() {
         let began = net.elapsed();
         let result = stuck.channel.shutdown(secs(22)).await;
         assert_eq!(result, Err(CloseError::Unconsumed { messages: 30 - 3 }));
-        assert!((secs(5)..secs(6)).contains(&(net.elapsed() - began)));
+        assert!((secs(20)..secs(21)).contains(&(net.elapsed() - began)));
+    });
+}
+
+#[test]
+fn shutdown_waits_for_a_message_that_takes_most_of_the_drain() {
+    for_each(STREAMS, async |net, route| {
+        let [a, b] = group(&net, route).await;
+        b.behaviour().delay = secs(7);
+        a.send(0..1).await;
+        sleep(ms(50)).await;
+        assert_eq!(b.channel.shutdown(secs(10)).await, Ok(()));
+        assert_eq!(b.consumed(), [0]);
     });
 }
 

@@ -6,6 +6,7 @@ use super::{CREDITS, SIZE, for_each, set_flow_control};
 use crate::simulated::{ms, secs, simulate, size, until};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, Config, NotReady};
+use std::time::Duration;
 use tokio::time::sleep;
 
 fn excluding(preset: Config) -> Config {
@@ -202,5 +203,50 @@ fn stuck_member_returns_from_a_partition_if_its_senders_wait() {
         until(|| size(&a.channel) == 1 && size(&b.channel) == 1).await;
         net.heal();
         until(|| size(&a.channel) == 2).await;
+    });
+}
+
+/// Returns the number of times that the subscriber is excluded, and its largest backlog in bytes.
+async fn read_slowly(net: &TestNet, subscriptions: usize, period: Duration) -> (usize, u64) {
+    let hosts = net.hosts(["A", "B"]);
+    let [a, b] = group_on(&hosts, excluding(Config::tcp([])), TOPIC).await;
+    for _ in 0..subscriptions {
+        let mut subscription = b.channel.topic::<u8>("small").subscribe();
+        tokio::spawn(async move {
+            while subscription.next().await.is_some() {
+                sleep(period).await;
+            }
+        });
+    }
+    let topic = a.channel.topic::<u8>("small");
+    tokio::spawn(async move {
+        while topic.publish(&0).await.is_ok() {
+            sleep(ms(20)).await;
+        }
+    });
+    let (mut exclusions, mut backlog, mut was_member) = (0, 0, true);
+    for _ in 0..4_000 {
+        sleep(ms(100)).await;
+        let is_member = size(&a.channel) == 2;
+        exclusions += usize::from(was_member && !is_member);
+        was_member = is_member;
+        backlog = backlog.max(b.channel.gauges().unconsumed_bytes);
+    }
+    (exclusions, backlog)
+}
+
+#[test]
+fn reader_that_makes_any_progress_is_not_excluded() {
+    for subscriptions in [1, 3] {
+        simulate(async |net| assert_eq!(read_slowly(&net, subscriptions, secs(7)).await.0, 0));
+    }
+}
+
+#[test]
+fn backlog_of_a_member_that_is_excluded_repeatedly_is_bounded() {
+    simulate(async |net| {
+        let (exclusions, backlog) = read_slowly(&net, 1, secs(20)).await;
+        assert!(exclusions > 1);
+        assert!(backlog <= 4 * CREDITS as u64, "{backlog} bytes");
     });
 }

@@ -5,7 +5,7 @@ use super::route::{ALL, Route, TOPIC, payload};
 use super::{CAPACITY, SIZE, config, for_each, pair, value};
 use crate::simulated::{begin, join, ms, secs, simulate, start, voter};
 use rgroups::topic::{Gap, Overflow, Subscription};
-use rgroups::{Channel, NotReady};
+use rgroups::{AckOptions, Channel, NotReady};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -227,5 +227,22 @@ fn report_has_the_age_of_the_worst_topics_and_counts_the_others() {
         assert_eq!(value("rgroups_topics_omitted{", ""), 41 - 32);
         quiet.ack();
         assert!(!monitor.report().await.unwrap().topics.contains_key("quiet"));
+    });
+}
+
+#[test]
+fn operations_of_a_stuck_reader_only_pause_its_time() {
+    simulate(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let mut stuck = subscribe(&b, Overflow::CutOff(secs(10)));
+        let _unread = a.topic::<u8>("unread").subscribe();
+        keep_sending(&a, Route::Topic("news"));
+        stuck.next().await.unwrap();
+        let options = || AckOptions::default().with_timeout(secs(2));
+        for _ in 0..6 {
+            b.topic::<u8>("unread").publish_and_wait_with(&0, options()).await.unwrap();
+            sleep(secs(3)).await;
+        }
+        assert_eq!(value(stuck.try_next()), Err(Gap::CutOff));
     });
 }
