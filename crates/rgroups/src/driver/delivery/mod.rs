@@ -21,6 +21,7 @@ mod routes;
 mod share;
 mod snapshot_role;
 mod stalled_readers;
+mod wake_pacer;
 
 pub(crate) use inbox::{Inbox, Progress};
 pub(crate) use item::{Item, SnapshotRequest};

@@ -8,6 +8,7 @@ use super::cohort::{Cohort, Retention};
 use super::held_credit::HeldCredit;
 use super::item::{batch_weight, shareable_parts, singles, slice, source_of};
 use super::share::Share;
+use super::wake_pacer::{self, WakePacer};
 use super::{Inbox, InboxLimits, Source};
 use crate::driver::command_queue::Caller;
 #[cfg(test)]
@@ -179,6 +180,7 @@ impl SharedQueue {
             readers: SmallMap::default(),
             cohorts: Vec::new(),
             sleepers: SmallMap::default(),
+            pacer: None,
             is_indexed: [false; 2],
             without_readers: Disposition::NotSubscribed,
         })))
@@ -218,6 +220,13 @@ impl SharedQueue {
         if Mutant::ReaderNotWoken.is_active() {
             return;
         }
+        if queue.sleepers.len() >= wake_pacer::MIN_READERS
+            && let Some(pacer) = &queue.pacer
+        {
+            let pacer = pacer.clone();
+            let readers = std::mem::take(&mut queue.sleepers).into_values().collect();
+            return wakers.extend([pacer.waker_of(readers)]);
+        }
         while let Some((_, waker)) = queue.sleepers.pop_first() {
             wakers.extend([waker]);
         }
@@ -244,6 +253,8 @@ pub(super) struct Queue {
     cohorts: Vec<Cohort>,
     /// The readers that wait for an item.
     sleepers: SmallMap<u64, Waker>,
+    /// Set when the sleepers become many.
+    pacer: Option<WakePacer>,
     /// For each kind of [`Backlog`], whether its index knows that this route has changed.
     is_indexed: [bool; 2],
     /// The result of the messages that arrive after the last reader has gone.
@@ -344,6 +355,9 @@ impl Queue {
         let previous = self.sleepers.remove(&cursor.id);
         if let Some(waker) = waker {
             self.sleepers.insert(cursor.id, waker);
+            if self.sleepers.len() == wake_pacer::MIN_READERS {
+                self.pacer = WakePacer::for_current_runtime(self.pacer.take());
+            }
         }
         previous
     }

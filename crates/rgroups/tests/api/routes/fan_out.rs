@@ -156,3 +156,33 @@ fn burst_to_many_subscriptions_lets_other_tasks_run() {
         assert!(reads_before <= 16 * SUBSCRIPTIONS, "a task waited for {reads_before} reads");
     });
 }
+
+#[test]
+fn many_waiting_subscriptions_are_woken_gradually() {
+    const SUBSCRIPTIONS: usize = 4_000;
+    simulate(async |net| {
+        let a = join(net.host("A").builder()).await;
+        let topic = a.topic::<usize>("t");
+        let mut first = topic.subscribe();
+        let reads = Arc::new(AtomicUsize::new(0));
+        for _ in 0..SUBSCRIPTIONS {
+            let (mut subscription, reads) = (topic.subscribe(), Arc::clone(&reads));
+            tokio::spawn(async move {
+                while subscription.next().await.is_some() {
+                    reads.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        let observer = Arc::clone(&reads);
+        let reads_before = tokio::spawn(async move {
+            first.next().await;
+            tokio::spawn(async move { observer.load(Relaxed) }).await.unwrap()
+        });
+        sleep(ms(10)).await;
+        publish(&topic, 0..1).await;
+        let reads_before = reads_before.await.unwrap();
+        assert!(reads_before <= 256, "a task waited for {reads_before} reads");
+        sleep(ms(10)).await;
+        assert_eq!(reads.load(Relaxed), SUBSCRIPTIONS);
+    });
+}
