@@ -23,12 +23,7 @@ const IN_VIRTUAL_TIME: &[Entry] = &[
 ];
 
 /// Further cells that fail with real processes, in some runs or in all.
-const WITH_PROCESSES: &[Entry] = &[
-    (Tcp, BulkTopic, &[Rpc, Publish]),
-    (Tcp, RawFlood, &[Publish]),
-    (Tcp, FanOut, &[StoreWrite, Rpc, Publish]),
-    (Udp, FanOut, &[StoreWrite, Rpc, Publish]),
-];
+const WITH_PROCESSES: &[Entry] = &[(Tcp, BulkTopic, &[Rpc, Publish]), (Tcp, RawFlood, &[Publish])];
 
 /// Returns the victims that fail in virtual time.
 pub(super) fn in_virtual_time(transport: Transport, disturbance: Disturbance) -> Vec<Victim> {
