@@ -54,8 +54,8 @@ pub use wire::envelope::SyncLevel;
 pub use core::time::Duration;
 pub use stack::context::Cx;
 pub use stack::event::{
-    AckEvent, DiscoveryEvent, FailureEvent, FlowEvent, FlushEvent, MembershipEvent, StabilityEvent,
-    StateEvent,
+    AckEvent, DiscoveryEvent, FailureEvent, FlowEvent, FlushEvent, MembershipEvent, RouteEvent,
+    StabilityEvent, StateEvent,
 };
 pub use stack::operation::{Notice, Operation, ServiceRequest};
 pub use stack::query::{Replied, Reply};

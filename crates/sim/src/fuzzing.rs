@@ -6,11 +6,14 @@
 use crate::addresses;
 use crate::network::Host;
 use bytes::Bytes;
+use rgroups_core::RouteEvent;
 use rgroups_core::node::{DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::datagram::DatagramConfig;
 use rgroups_core::types::capabilities;
 use rgroups_core::types::send::SendRequest;
+use rgroups_core::wire::Hints;
+use rgroups_core::wire::route::{Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{Body, Message};
 use rgroups_core::{Command, Duration, Rng, Time};
 
@@ -35,6 +38,7 @@ impl Group {
     fn new(variant: u8) -> Self {
         let plan = if variant & 1 == 0 { StackPlan::udp() } else { StackPlan::udp_new() };
         let plan = plan.without("FD_SOCK2").with_datagrams(DatagramConfig { replica: true });
+        let plan = plan.with_routes();
         let mut group = Self { plan, nodes: Vec::new(), now: Time::ZERO, sent: Vec::new() };
         (0..3).for_each(|_| group.join());
         assert!(group.nodes.iter().all(|node| node.stack().group().members().len() == 3));
@@ -49,15 +53,23 @@ impl Group {
             NodeEnv { local, name: format!("M{index}").into(), bound, seed: 1, tracing: false };
         let mut node = Node::new(&self.plan, env).expect("the plan should be valid");
         node.submit(self.now, Command::Connect { cluster: Bytes::from_static(b"fuzz") });
+        let topic = Route::new(RouteKind::Topic, "t");
+        node.submit(self.now, Command::Route(RouteEvent::Subscribe(topic)));
         self.nodes.push(node);
         self.run_for(Duration::from_secs(if index == 0 { 3 } else { 0 }));
     }
 
-    /// Multicasts a message from every member.
+    /// Multicasts a message from every member, and publishes one to a direct topic.
     fn multicast(&mut self, size: usize) {
         for node in &mut self.nodes {
             let request = SendRequest::from(Message::multicast(Body::bytes(vec![7; size])));
             node.submit(self.now, Command::Send(request));
+
+            let (route, body) = (Route::new(RouteKind::Topic, "t"), vec![7; size]);
+            let frame = RouteFrame { route: route.key(), echo: true, headers: &[], body: &body };
+            let mut direct = Message::multicast(Body::bytes(frame.to_bytes()));
+            direct.hints |= Hints::DIRECT;
+            node.submit(self.now, Command::Send(direct.into()));
         }
     }
 

@@ -138,6 +138,7 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         EventKind::StateApplied(known) => {
             write!(w, "installs a state with {} messages", known.len())
         }
+        EventKind::Topic(event) => write!(w, "topic: {event:?}"),
         EventKind::Map(entry) => write!(w, "map: {entry:?}"),
         EventKind::NotUniform => write!(w, "uniform delivery is suspended until the next view"),
         EventKind::StateRequested(by) => {
@@ -343,6 +344,7 @@ fn pool_name(pool: Pool) -> &'static str {
         Pool::Multicast => "multicast",
         Pool::Unicast => "unicast",
         Pool::Ordered => "ordered",
+        Pool::Direct => "direct",
     }
 }
 

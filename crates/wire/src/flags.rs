@@ -34,7 +34,7 @@ bitflags! {
 bitflags! {
     /// Process-local flags of a message. Hints are never encoded.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-    pub struct Hints: u8 {
+    pub struct Hints: u16 {
         /// The out-of-band message was already delivered.
         const OOB_DELIVERED = 1;
         /// The message is not looped back to its sender.
@@ -56,5 +56,7 @@ bitflags! {
         /// Protocol traffic that never waits for capacity in a send window. The sending protocol
         /// bounds its volume.
         const CONTROL = 128;
+        /// The multicast is a route frame, and goes only to the members that want its route.
+        const DIRECT = 256;
     }
 }

@@ -160,9 +160,26 @@ pub fn route_frame(data: &[u8]) {
     }
 }
 
+/// Decodes the payload of a session frame as each kind.
+pub fn session_payload(data: &[u8]) {
+    use crate::session::*;
+
+    if let Some(hashes) = read_hashes(data) {
+        assert_eq!(write_hashes(hashes), data, "hashes do not round-trip");
+    }
+    if let Some(credits) = read_credits(data) {
+        assert_eq!(write_credits(credits), data, "credits do not round-trip");
+    }
+    let mut chunk = alloc::vec::Vec::new();
+    let result = read_chunk(data.to_vec().into(), |message| write_message(&message, &mut chunk));
+    assert!(data.starts_with(&chunk), "messages do not round-trip");
+    assert_eq!(result.is_some(), chunk.len() == data.len());
+}
+
 /// Runs every protocol payload decoder on the same bytes.
 pub fn payload(data: &[u8]) {
     route_frame(data);
+    session_payload(data);
     let data = Bytes::copy_from_slice(data);
     check_round_trip::<JoinRsp>(&data);
     check_round_trip::<ViewDigest>(&data);

@@ -46,6 +46,7 @@ pub mod primitive;
 pub mod reader;
 pub mod route;
 pub mod run;
+pub mod session;
 pub mod show;
 pub mod stable_payload;
 pub mod tcp;

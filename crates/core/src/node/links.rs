@@ -129,8 +129,15 @@ impl Links {
 
     /// Returns whether more than [`LinkConfig::BACKLOG`] bytes for the peer are unwritten.
     pub(super) fn is_backlogged(&self, peer: SocketAddr) -> bool {
-        let state = self.peers.get(&key(peer)).map(|p| &p.state);
-        matches!(state, Some(State::Active { link, .. }) if link.in_flight > LinkConfig::BACKLOG)
+        self.unwritten(peer) > LinkConfig::BACKLOG
+    }
+
+    /// Returns the bytes for the peer that its connection has not written.
+    pub(super) fn unwritten(&self, peer: SocketAddr) -> usize {
+        match self.peers.get(&key(peer)).map(|p| &p.state) {
+            Some(State::Active { link, .. }) => link.in_flight,
+            _ => 0,
+        }
     }
 
     /// Returns the peers that have a connection.

@@ -246,7 +246,21 @@ impl Node {
                 }
             }
         }
+        if !self.stack.inner.unwritten.is_empty() {
+            self.measure_unwritten();
+        }
         self.stack.advance(now, input_left);
+    }
+
+    #[inline(never)]
+    fn measure_unwritten(&mut self) {
+        let inner = &mut self.stack.inner;
+        for (member, bytes) in &mut inner.unwritten {
+            *bytes = match (&self.io, inner.group.addresses.physical(*member)) {
+                (TransportIo::Mesh(mesh), Some(address)) => mesh.links.unwritten(address) as u64,
+                _ => 0,
+            };
+        }
     }
 
     /// Ends the turn, and converts the stack's network output into [`RawOp`]s.

@@ -30,6 +30,7 @@ use crate::protocols::flow::MfcConfig;
 use crate::protocols::gms::GmsConfig;
 use crate::protocols::observer::{self, Observer};
 use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::routes::RoutesConfig;
 use crate::protocols::sequencer::SequencerConfig;
 use crate::protocols::stable::StableConfig;
 use crate::protocols::transport::TransportConfig;
@@ -120,6 +121,20 @@ impl StackPlan {
         }
         let unicast = self.first_of(&["UNICAST3", "UNICAST4"]);
         self.insert_below(unicast, config)
+    }
+
+    /// Inserts ROUTES above fragmentation and total order, with the credit of MFC. Does nothing if the plan
+    /// has it already.
+    #[must_use]
+    pub fn with_routes(self) -> Self {
+        if self.config::<RoutesConfig>().is_some() {
+            return self;
+        }
+        let mut config = RoutesConfig::default();
+        if let Some(mfc) = self.config::<MfcConfig>() {
+            config.max_credits = mfc.max_credits;
+        }
+        self.insert_above_delivery(config)
     }
 
     /// Returns the name of the protocol that sends heartbeats, or FD_ALL3 if the plan has none.

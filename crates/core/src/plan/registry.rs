@@ -28,6 +28,7 @@ use crate::protocols::reliable::{
     Nakack2Config, Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
     Unicast4Config,
 };
+use crate::protocols::routes::{Routes, RoutesConfig};
 use crate::protocols::rsvp::{Rsvp, RsvpConfig};
 use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::protocols::stable::{Stable, StableConfig};
@@ -104,6 +105,18 @@ impl ProtocolFactory for DatagramConfig {
 
     fn capabilities(&self) -> u32 {
         capabilities::STORE | if self.replica { capabilities::STORE_REPLICA } else { 0 }
+    }
+}
+
+/// Not in the default registry, because [`StackPlan::with_routes`](super::StackPlan::with_routes) knows its
+/// position and its settings.
+impl ProtocolFactory for RoutesConfig {
+    fn build(&self) -> Box<dyn Protocol> {
+        Box::new(Routes::new(self.clone()))
+    }
+
+    fn capabilities(&self) -> u32 {
+        capabilities::DIRECT_ROUTES
     }
 }
 

@@ -62,6 +62,8 @@ pub enum Command {
     /// The readers that hold credit have all made progress, although they may not have reported it yet.
     /// Flow control tells the waiting senders that would otherwise exclude this member.
     ReadersProgressed,
+    /// Changes or awaits this member's interest in direct routes. The stack must have ROUTES.
+    Route(crate::RouteEvent),
     /// Reports that the application has consumed delivered messages.
     Consumed(Vec<Consumed>),
     /// Reports how far the driver is behind the application, so that a flush can cover messages

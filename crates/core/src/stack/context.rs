@@ -66,6 +66,22 @@ impl Cx<'_> {
         self.inner.group.addresses.physical(member)
     }
 
+    /// Returns the bytes that the transport has queued for `member`. On TCP, it is 0 unless the member is
+    /// [watched](Cx::watch_unsent).
+    pub(crate) fn unsent_to(&self, member: Uuid) -> u64 {
+        let queued = self.ask_below(|reply| Query::QueuedFor(member, reply));
+        queued.or_else(|| self.inner.unwritten.get(&member).copied()).unwrap_or(0)
+    }
+
+    /// Has the node measure the queue of the connection to `member` from the next turn on. Until then, it is
+    /// taken to have `estimate` bytes. `None` ends the measurements.
+    pub(crate) fn watch_unsent(&mut self, member: Uuid, estimate: Option<u64>) {
+        match estimate {
+            Some(bytes) => self.inner.unwritten.insert(member, bytes),
+            None => self.inner.unwritten.remove(&member),
+        };
+    }
+
     /// Stages a write to the group state. The next layer that runs sees it.
     pub fn change(&mut self, c: GroupChange) {
         self.inner.changes.push(c);

@@ -4,6 +4,7 @@
 use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::suspensions::Suspension;
 use crate::wire::PingData;
+use crate::wire::route::Route;
 use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewChange, ViewId, Withdrawal};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -37,6 +38,8 @@ pub enum Event {
     Flow(FlowEvent),
     /// State transfer.
     State(StateEvent),
+    /// This member's interest in direct routes.
+    Route(RouteEvent),
     /// An event of a protocol defined outside this crate.
     Extension(AnyValue),
 }
@@ -337,6 +340,24 @@ pub enum FlowEvent {
     SendWindowStatus {
         /// Whether the window is full, so that no multicast may be admitted.
         full: bool,
+    },
+}
+
+/// This member's interest in [direct routes](crate::protocols::routes). All travel down, from the
+/// admission layer. Subscriptions count even while the member has no view.
+#[derive(Clone, Debug)]
+pub enum RouteEvent {
+    /// Counts a subscription to the route.
+    Subscribe(Route),
+    /// Ends one subscription to the route.
+    Unsubscribe(Route),
+    /// Starts an operation that completes when the members of the view have confirmed this member's
+    /// interest, or after a second. It is refused before the join.
+    AwaitInterest {
+        /// The route, or `None` for all that have a subscription.
+        route: Option<Route>,
+        /// The operation.
+        op: OpId,
     },
 }
 

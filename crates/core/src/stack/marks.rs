@@ -176,6 +176,8 @@ pub enum Mark {
     /// A multicast that was sent in a merged view, before RSVP had that view, awaits the reunited
     /// members.
     SendAwaitsReunitedMembers,
+    /// A session opens after a merge, and only the subscriber knows that it may lack messages.
+    ReunitedPublisherUnaware,
     /// A close refuses a synchronous send that flow control has not admitted.
     QueuedSyncSendClosed,
     /// A refused `RSVP_NB` message is forgotten.

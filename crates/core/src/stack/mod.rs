@@ -134,6 +134,9 @@ pub(crate) struct Inner {
     pub(crate) tokens_resolved: u64,
     /// The number of credit grants that flow control has received.
     pub(crate) grants_received: u64,
+    /// The unwritten bytes of the TCP connections to the members that a layer [watches](Cx::watch_unsent).
+    /// The node updates them in each turn.
+    pub(crate) unwritten: crate::VecMap<Uuid, u64>,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -201,6 +204,7 @@ impl Stack {
                 tokens_made: 0,
                 tokens_resolved: 0,
                 grants_received: 0,
+                unwritten: crate::VecMap::new(),
                 mutant: None,
             },
             started: false,
@@ -265,7 +269,11 @@ impl Stack {
             }
             MessageBatch::Run(run) => {
                 self.wake(now);
-                self.send_run(now, run.to(), run.payloads);
+                if run.is_direct {
+                    self.enter_run(now, run);
+                } else {
+                    self.send_run(now, run.to(), run.payloads);
+                }
                 self.run(now);
             }
         }

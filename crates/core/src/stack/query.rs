@@ -15,6 +15,7 @@
 use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
 use crate::wire::envelope::LastOrdered;
+use crate::wire::route::Route;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -161,6 +162,13 @@ pub enum Query<'a> {
     /// The cost in bytes of the messages that wait in the admission layer although their sends have
     /// completed.
     AcceptedBytes(&'a Reply<u64>),
+    /// The cost in bytes of the messages that the direct route can send without waiting (ROUTES).
+    DirectCapacity(Route, &'a Reply<u64>),
+    /// The cost in bytes of the direct messages that wait although their sends have completed (ROUTES).
+    DirectBacklog(&'a Reply<u64>),
+    /// The bytes of accepted direct messages whose arrival is not confirmed, and the members that delay
+    /// them. ROUTES replies only if there are any.
+    UnconfirmedDirect(&'a Reply<Outstanding>),
     /// The size in bytes up to which packets are filled (transport).
     PacketSize(&'a Reply<u64>),
     /// Whether a multicast is one packet, rather than a copy for each member (transport).
@@ -171,6 +179,8 @@ pub enum Query<'a> {
     RoundTripTime(Uuid, &'a Reply<Duration>),
     /// Whether congestion control has a copy of the message queued for the member or group (UDP).
     IsQueued(MessageId, Option<Uuid>, &'a Reply<bool>),
+    /// The bytes of the unicasts to the member that wait for congestion control (UDP).
+    QueuedFor(Uuid, &'a Reply<u64>),
     /// A header that makes a JGroups member consume an otherwise empty message, for the probes of
     /// the UDP transport (VERIFY_SUSPECT, reliable multicast).
     ProbeHeader {

@@ -76,6 +76,15 @@ pub fn flushes(m: Uuid) -> bool {
     capabilities(m) & FLUSH != 0
 }
 
+/// The member has the layer [ROUTES](crate::protocols::routes), and keeps a session with each such peer.
+pub const DIRECT_ROUTES: u32 = 8;
+
+/// Returns whether `m` sends and receives direct routes.
+#[must_use]
+pub fn has_direct_routes(m: Uuid) -> bool {
+    capabilities(m) & DIRECT_ROUTES != 0
+}
+
 /// The member probes suspects on behalf of other members.
 pub const INDIRECT_PROBES: u32 = 16;
 
@@ -180,6 +189,7 @@ mod tests {
         assert!(repairs_tails(vector(1)));
         assert!(has_reference_digests(vector(2)));
         assert!(flushes(vector(4)));
+        assert!(has_direct_routes(vector(8)));
         assert!(probes_indirectly(vector(16)));
         assert!(synchronizes(vector(32)));
         assert!(is_administrative(vector(64)));

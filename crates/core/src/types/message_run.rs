@@ -35,6 +35,8 @@ pub struct MessageRun {
     pub order: Order,
     /// Going down: the [`Message::serial`] of all messages of the run.
     pub serial: u64,
+    /// Going down: whether the messages have the hint [`DIRECT`](wire::Hints::DIRECT).
+    pub is_direct: bool,
 }
 
 /// The position of a run in total order.
@@ -234,12 +236,13 @@ impl MessageRun {
 
     /// Expands the run into outgoing messages, which have no source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
-        let MessageRun { dest, numbers, payloads, account, order, serial, .. } = self;
+        let MessageRun { dest, numbers, payloads, account, order, serial, is_direct, .. } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
             let receipt = account.receipt(&payload);
             let mut m =
                 Message { receipt, serial, ..message_of(payload, order == Order::Wrapped).into() };
             m.dest = dest.map(|dest| dest.member.into());
+            m.hints.set(wire::Hints::DIRECT, is_direct);
             if let Some((id, first)) = numbers {
                 m.priority = Priority::Data;
                 let number = first.wrapping_add(i as i64);

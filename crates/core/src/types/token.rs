@@ -83,6 +83,8 @@ pub enum Pool {
     /// multicast it rather than that of its original sender. SEQUENCER returns the credit to that
     /// member.
     Ordered,
+    /// The window of a direct route (ROUTES). The epoch identifies the route.
+    Direct,
 }
 
 /// The credit and acknowledgement that are due when a received message is consumed.

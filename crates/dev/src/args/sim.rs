@@ -174,6 +174,9 @@ pub(crate) struct ScenarioOptions {
     /// Add SEQUENCER to the stack, and use a replicated map (docs/guide/java.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,
+    /// Add ROUTES to the stack, and subscribe and publish to direct topics (docs/internals/routing.md).
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) topics: Option<bool>,
     /// Send bursts of multicasts around every fault, which the stack processes as message runs.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) bursts: Option<bool>,

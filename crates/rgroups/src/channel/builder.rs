@@ -6,7 +6,7 @@ use crate::channel::events::Events;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
-use crate::driver::command_queue::{CommandQueue, Request, RouteWindows};
+use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
@@ -21,6 +21,7 @@ use crate::types::error::ConnectError;
 use crate::watch::Watch;
 use rgroups_core::node::{Node, NodeEnv, SendWindows};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::routes::RoutesConfig;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
 use std::any::Any;
@@ -140,6 +141,9 @@ impl Prepared {
         }
         let (channel, joined) = self.start()?;
         joined.await.map_err(|_| ConnectError::Closed)??;
+        if channel.shared().routes.topic_count() > 0 {
+            channel.shared().await_interest(None).await.map_err(|_| ConnectError::Closed)?;
+        }
         for extension in &extensions {
             if let Some(readiness) = extension.readiness(channel.shared()) {
                 readiness.await?;
@@ -555,6 +559,7 @@ impl ChannelBuilder {
         if matches!(protection, Protection::Certificates(_)) {
             node.trust_only_transport();
         }
+        let routes = plan.config::<RoutesConfig>();
         let shared = Arc::new(Shared {
             discovery_targets: self.config.discovery_targets(net.bound().transport.ip()),
             #[cfg(feature = "store")]
@@ -568,6 +573,7 @@ impl ChannelBuilder {
                 waker.clone(),
                 SendWindows::new(self.config.plan()),
                 RouteWindows::new(self.config.plan()),
+                routes.map(|config| DirectWindows::new(config.max_credits.0)).unwrap_or_default(),
             ),
             routes: Routes::default(),
             reported_incidents: crate::types::cursor::ReportedIncidents::default(),
@@ -587,6 +593,7 @@ impl ChannelBuilder {
             acceptor: Mutex::default(),
             services: crate::driver::Services::default(),
             has_fork: self.config.plan().find("FORK").is_some(),
+            has_direct_routes: routes.is_some(),
             has_jgroups_member: false.into(),
             lacks_quorum: false.into(),
             tasks,

@@ -17,6 +17,8 @@ use crate::{Address, Evicted, View};
 use rgroups_core::node::QueueId;
 use rgroups_core::services::rpc::Serve;
 use rgroups_core::types::state_contents::Contents;
+use rgroups_core::wire::route::Route;
+use rgroups_core::{Command, OpResult, RouteEvent};
 use rgroups_core::{ServiceRequest, Uuid};
 use std::collections::HashMap;
 use std::io;
@@ -126,6 +128,8 @@ pub(crate) struct Shared {
     pub(crate) services: Services,
     /// Whether the stack has FORK.
     pub(crate) has_fork: bool,
+    /// Whether the stack has ROUTES, and so announces this member's topics.
+    pub(crate) has_direct_routes: bool,
     /// Whether the view contains a JGroups member.
     pub(crate) has_jgroups_member: AtomicBool,
     /// Whether sends are refused, because they require a quorum and the store has none.
@@ -183,6 +187,23 @@ pub(crate) struct Blocked {
 }
 
 impl Shared {
+    /// Waits until the other members know that this one wants `route`, or all its topics. A silent member
+    /// delays this by at most a second.
+    pub(crate) async fn await_interest(
+        &self,
+        route: Option<Route>,
+    ) -> Result<(), crate::SendError> {
+        if !self.has_direct_routes {
+            return Ok(());
+        }
+        let op = self.commands.next_op();
+        let command = Command::Route(RouteEvent::AwaitInterest { route, op });
+        match self.commands.call(op, command, None, None, None).await {
+            OpResult::Refused(reason) => Err(crate::types::error::refusal(reason)),
+            _ => Ok(()),
+        }
+    }
+
     /// Begins the drain of a shutdown. Returns whether it will be announced, which only a member with a
     /// role or with handlers needs.
     pub(crate) fn start_draining(&self) -> bool {

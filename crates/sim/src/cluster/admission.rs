@@ -6,7 +6,8 @@
 
 use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
 use rgroups_core::types::send;
-use rgroups_core::{Command, OpId, Time};
+use rgroups_core::wire::{Hints, Payloads};
+use rgroups_core::{Command, MessageBatch, MessageRun, OpId, Time};
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
@@ -37,7 +38,7 @@ impl Admission {
         for command in commands {
             match command {
                 Command::Disconnect => self.closed = true,
-                Command::Send(send) if send.message.dest.is_none() => {
+                Command::Send(send) if send.message.dest.is_none() && !is_direct(send) => {
                     let cost = send_cost(send.message.length());
                     let eligible = has_credit && !self.closed && has_no_send_options(send);
                     if eligible && self.windows.admit(QUEUE, cost, false).is_ok() {
@@ -67,11 +68,22 @@ fn has_no_send_options(send: &send::SendRequest) -> bool {
 
 /// Submits commands to the node, batching consecutive admitted messages into one run.
 pub(super) fn submit(node: &mut Node, now: Time, commands: VecDeque<Command>) {
-    let is_admitted = |c: &Command| matches!(c, Command::Send(send) if send.op.is_none());
+    let is_admitted =
+        |c: &Command| matches!(c, Command::Send(send) if send.op.is_none() && !is_direct(send));
     let mut commands = commands.into_iter().peekable();
     let mut run = Vec::new();
     while let Some(command) = commands.next() {
         match command {
+            Command::Send(send) if send.op.is_none() && is_direct(&send) => {
+                let mut payloads = Payloads::from_iter(send.message.body.as_bytes().cloned());
+                while let Some(Command::Send(next)) = commands
+                    .next_if(|c| matches!(c, Command::Send(s) if s.op.is_none() && is_direct(s)))
+                {
+                    payloads.extend(next.message.body.as_bytes().cloned());
+                }
+                let run = MessageRun::sent(node.stack().local(), payloads);
+                node.submit_batch(now, MessageBatch::Run(MessageRun { is_direct: true, ..run }));
+            }
             Command::Send(send) if send.op.is_none() => {
                 run.push(send);
                 if !commands.peek().is_some_and(is_admitted) {
@@ -81,4 +93,8 @@ pub(super) fn submit(node: &mut Node, now: Time, commands: VecDeque<Command>) {
             other => node.submit(now, other),
         }
     }
+}
+
+fn is_direct(send: &send::SendRequest) -> bool {
+    send.message.hints.contains(Hints::DIRECT)
 }

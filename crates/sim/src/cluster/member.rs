@@ -5,6 +5,7 @@ use super::calls::{IncomingRpc, RpcHandlerMode};
 use super::maps::SharedMap;
 use super::providers::Providers;
 use super::state::{PartialState, StateChunk, StatePolicy, StateRequest};
+use super::topics::Subscriptions;
 use crate::connections::Incarnation;
 use crate::event_queue::ClockDrift;
 use crate::history::MessageId;
@@ -72,6 +73,7 @@ pub(super) struct Process {
     pub(super) contents: Vec<MessageId>,
     /// The application's replica of the shared map.
     pub(super) map: Option<SharedMap>,
+    pub(super) subscriptions: Subscriptions,
     pub(super) partial_state: Option<PartialState>,
     /// Pending COUNTER operations.
     pub(super) object_ops: BTreeSet<OpId>,
@@ -94,6 +96,8 @@ pub(super) struct Unread {
     pub(super) receipt: Vec<Consumed>,
     pub(super) state_request: Option<StateRequest>,
     pub(super) chunk: Option<StateChunk>,
+    /// Whether it is a message of a direct topic, which ROUTES bounds instead of flow control.
+    pub(super) is_direct: bool,
 }
 
 impl Unread {
@@ -106,6 +110,7 @@ impl Unread {
             receipt: Vec::new(),
             state_request: None,
             chunk: None,
+            is_direct: false,
         }
     }
 }
@@ -132,6 +137,7 @@ impl Process {
             consumed: Vec::new(),
             contents: Vec::new(),
             map: None,
+            subscriptions: Subscriptions::new(),
             partial_state: None,
             object_ops: BTreeSet::new(),
             fetches: BTreeSet::new(),
@@ -162,7 +168,7 @@ impl Process {
         let mut by_sender: VecMap<Uuid, u64> = VecMap::new();
         // Chunks of a state transfer are left out, because they are limited and checked separately
         // from messages (by `STATE.window`).
-        for u in self.unread.iter().filter(|u| u.chunk.is_none()) {
+        for u in self.unread.iter().filter(|u| u.chunk.is_none() && !u.is_direct) {
             *by_sender.entry(u.from).or_default() += u.bytes;
         }
         by_sender.into_iter().collect()

@@ -30,6 +30,7 @@ mod providers;
 mod sampling;
 mod sealing;
 mod state;
+mod topics;
 mod turn;
 
 use crate::addresses;
@@ -252,6 +253,8 @@ pub struct Cluster {
     fetches: u64,
     /// Number of flushes started.
     flushes: u64,
+    /// Number of subscribes started and of messages published.
+    topic_operations: u64,
     /// Number of evictions started.
     evictions: u64,
     /// Number of COUNTER operations started.
@@ -296,6 +299,7 @@ impl Cluster {
             padding: 0,
             fetches: 0,
             flushes: 0,
+            topic_operations: 0,
             evictions: 0,
             object_ops: 0,
             keys: Vec::new(),

@@ -239,7 +239,8 @@ impl Cluster {
         local: Time,
         mut event: AppEvent,
     ) -> Option<ProcessEnd> {
-        if self.dispatch_to_map(incarnation, &event) {
+        if self.dispatch_to_topics(incarnation, &event) || self.dispatch_to_map(incarnation, &event)
+        {
             return None;
         }
         if let AppEvent::Resolved { result: OpResult::Synced(outcome), .. } = &mut event
@@ -315,6 +316,9 @@ impl Cluster {
     fn deliver(&mut self, incarnation: Incarnation, delivery: MessageList) {
         let MessageList { from, multicast, messages } = delivery;
         for m in messages {
+            let single = MessageList { from, multicast, messages: vec![m] };
+            let Some(single) = self.deliver_direct(incarnation, single) else { continue };
+            let m = &single.messages[0];
             let bytes = m.length() as u64;
             let identified = self.payloads.identify(from, multicast, &m.body);
             let recorded = match identified {
@@ -322,7 +326,6 @@ impl Cluster {
                 Err(why) => EventKind::CorruptMessage { from, why },
             };
             self.record(Some(incarnation), recorded);
-            let single = MessageList { from, multicast, messages: vec![m] };
             let unread = Unread {
                 bytes,
                 message: identified.ok(),

@@ -5,8 +5,10 @@
 //! Besides events, the simulator records *samples*: snapshots of a member's internal state.
 
 mod entries;
+mod topic_event;
 
 pub use entries::HistoryEntries;
+pub use topic_event::{Publication, TopicEvent};
 
 use crate::cluster::RpcBehaviour;
 use crate::connections::Incarnation;
@@ -224,6 +226,8 @@ pub enum EventKind {
     RpcResponded(OpId, Uuid, ResponseKind),
     /// An event of the replicated map.
     Map(MapHistoryEvent),
+    /// An event of a direct topic.
+    Topic(TopicEvent),
     /// The application was notified that the remaining deliveries in this view are not guaranteed
     /// to be uniform.
     NotUniform,

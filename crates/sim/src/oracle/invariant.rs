@@ -231,6 +231,14 @@ invariants! {
     /// Nested RPCs complete with values.
     NestedRpc = "nested-rpc",
 
+    // Direct topics
+    /// A publisher's messages on a topic are delivered intact, at most once and in order.
+    TopicOrder = "topic-order",
+    /// A publish that starts after a subscribe has returned is delivered, or the subscription gets a gap.
+    TopicDelivery = "topic-delivery",
+    /// There is no gap without a fault or a merge.
+    TopicGap = "topic-gap",
+
     // Transport and discovery
     /// Each pair of members has one connection.
     SingleConnection = "single-connection",

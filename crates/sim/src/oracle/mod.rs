@@ -39,6 +39,7 @@ pub mod tally;
 pub mod thresholds;
 pub mod time_bounds;
 pub mod timeliness;
+pub mod topics;
 mod transfers;
 pub mod transport;
 pub mod uniform;
@@ -161,6 +162,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     found.extend(counters::check(h));
     found.extend(maps::check(h));
+    found.extend(topics::check(installed, c));
     found.extend(wire::check(h, c));
     if c.flow_control {
         found.extend(credits::check(installed, c));

@@ -61,6 +61,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         ),
         EventKind::Started
         | EventKind::RpcStarted(_)
+        | EventKind::Topic(_)
         | EventKind::Map(_)
         | EventKind::NotUniform
         | EventKind::FlushStarted(..)

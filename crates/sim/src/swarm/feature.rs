@@ -64,6 +64,8 @@ pub enum Feature {
     SparseMonitoring,
     /// All connections pass through proxies, which restart.
     Proxies,
+    /// The stack has ROUTES, and applications subscribe and publish to direct topics.
+    Topics,
 }
 
 impl Feature {
@@ -115,6 +117,7 @@ impl RunSpec {
             Feature::FewSeeds => &mut self.few_seeds,
             Feature::SparseMonitoring => &mut self.sparse,
             Feature::Proxies => &mut self.proxies,
+            Feature::Topics => &mut self.topics,
         }
     }
 }

@@ -72,6 +72,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::HostNames
         | Feature::DiscoveryStore
         | Feature::ClusterKey
+        | Feature::Topics
         | Feature::Ethernet => 0.25,
         Feature::Counters | Feature::Maps | Feature::Proxies => 0.15,
         Feature::Variants => 0.08,
@@ -129,6 +130,7 @@ impl Generator {
                 Feature::FewSeeds,
                 Feature::SparseMonitoring,
                 Feature::Proxies,
+                Feature::Topics,
             ]
             .contains(f)
         }) {
@@ -144,6 +146,7 @@ impl Generator {
         run_spec.few_seeds = rng.chance(feature_probability(Feature::FewSeeds));
         run_spec.sparse = rng.chance(feature_probability(Feature::SparseMonitoring));
         run_spec.proxies = rng.chance(feature_probability(Feature::Proxies));
+        run_spec.topics = rng.chance(feature_probability(Feature::Topics));
         if seed % LARGE_GROUP_EVERY == LARGE_GROUP_EVERY - 1 {
             run_spec.members = LARGE_GROUP;
         }

@@ -189,6 +189,8 @@ pub struct RunSpec {
     pub sparse: bool,
     /// All connections pass through proxies, which restart.
     pub proxies: bool,
+    /// The stack has ROUTES, and applications use direct topics.
+    pub topics: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }

@@ -266,6 +266,9 @@ impl Configuration {
                 false => plan.insert_below("FRAG2", sequencer),
             };
         }
+        if run_spec.topics {
+            plan = plan.with_routes();
+        }
         if run_spec.counters {
             plan.protocols.push(CounterConfig::default().into());
         }

@@ -441,6 +441,9 @@ impl Run {
                 let _ = c.send(from, message);
             }
             Action::FetchState(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
+            Action::Subscribe(name, topic) => c.subscribe(name, *topic),
+            Action::Unsubscribe(name, topic) => c.unsubscribe(name, *topic),
+            Action::Publish(name, topic, size, count) => c.publish(name, *topic, *size, *count),
             Action::Flush(name, timeout) => drop(c.flush(name, *timeout)),
             Action::SetFailing(name, failing) => c.failing(name, *failing),
             Action::SetStatePolicy(name, how) => c.provide_state(name, *how),

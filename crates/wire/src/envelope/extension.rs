@@ -3,6 +3,7 @@
 use super::repair::{Commit, Report};
 use super::rsvp::{AckList, AckProbe, AckRequest, AckResult, FlushStep, LastOrdered};
 use crate::Uuid;
+use crate::session::SessionFrame;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -206,6 +207,8 @@ pub enum Extension {
     Quarantined(Uuid),
     /// Several [`Ack`](Self::Ack)s, and the failures that they cover.
     Acks(Box<AckList>),
+    /// The header of a frame of ROUTES.
+    Session(Box<SessionFrame>),
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -88,6 +88,7 @@ impl Extension {
             Self::Receipts(_) => control("Receipts", ProtId::NAKACK2),
             Self::Quarantined(_) => control("Quarantined", ProtId::VERIFY_SUSPECT2),
             Self::Acks(_) => control("Acks", ProtId::RSVP),
+            Self::Session(_) => control("Session", ProtId::FORK),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

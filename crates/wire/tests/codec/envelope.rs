@@ -7,6 +7,7 @@ use rgroups_wire::envelope::{
     StateContents, StreamSeqnos, SyncLevel, VERSION, ViewRef,
 };
 use rgroups_wire::header::EncryptHeader;
+use rgroups_wire::session::FrameKind;
 use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
 
 const MEMBER: Uuid = Uuid::new(1, 2);
@@ -99,6 +100,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
             Extension::Acks(Box::new(AckList { reunited_in: 7, entries })),
             "30 07 04 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01",
         ),
+        (super::session::extension(FrameKind::Ping), "31 07 01 ac02 06"),
     ]
 }
 

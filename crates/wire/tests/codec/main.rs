@@ -5,6 +5,7 @@ mod common;
 mod envelope;
 mod golden;
 mod net;
+mod session;
 
 mod captures;
 mod foreign;

@@ -49,7 +49,7 @@ impl Admission {
             |_: QueueKey, w: &QueuedMessage| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
         self.refuse_waiting(closed, cx);
         self.include_ordered_stream(cx);
-        if self.unconfirmed_destinations.is_empty() {
+        if self.unconfirmed_destinations.is_empty() && !self.has_sent_direct {
             return Flow::Pass;
         }
         self.state = State::Lingering(Lingering {
@@ -127,6 +127,7 @@ impl Admission {
         // A lower queue may drain while the nearest one waits, which is progress too.
         let queues = cx.ask_all_below(|reply| Query::Unsent(reply)).into_iter();
         let below = queues
+            .chain(cx.ask_below(|reply| Query::UnconfirmedDirect(reply)))
             .reduce(|nearest, lower| Outstanding { count: nearest.count + lower.count, ..nearest });
         let Some(first) = self.waiting.values().flatten().next() else { return below };
         let by = self.capacity_for(&first.msg, cx).limited_by;

@@ -13,6 +13,7 @@ pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
 use crate::protocols::reliable::MIN_MESSAGE_COST;
+use crate::protocols::routes;
 use crate::stack::app;
 use crate::stack::app::{StateEnd, StateFailure};
 use crate::stack::query::SendCapacity;
@@ -25,8 +26,8 @@ use crate::wire::{Address, Flags, Hints};
 use crate::{
     AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
     Interests, Mark, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, Protocol, Query,
-    Replied, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewId,
-    Withdrawal,
+    Replied, RouteEvent, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic,
+    Uuid, ViewId, Withdrawal,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -84,6 +85,8 @@ pub struct Admission {
     /// The destinations (`None` for all members) of messages whose arrival no acknowledgement or
     /// reply will confirm. Before leaving, this member asks these destinations for confirmation.
     unconfirmed_destinations: BTreeSet<Option<Uuid>>,
+    /// Whether the application has sent a direct message, whose arrival a leave waits for too.
+    has_sent_direct: bool,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
 }
@@ -190,6 +193,13 @@ impl Admission {
         if let (Some(op), Some(at)) = (send.op, deadline) {
             cx.arm(TimerKey(op.0), at);
         }
+        if msg.hints.contains(Hints::DIRECT) {
+            // ROUTES has a queue for each route.
+            msg.hints.set(Hints::DONT_BLOCK, send.try_only);
+            msg.serial = self.next_serial();
+            self.has_sent_direct = true;
+            return cx.send_down(msg);
+        }
         if msg.sync.is_none() {
             self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
@@ -289,6 +299,13 @@ impl Admission {
         if let Some(refusal) = too_large(&send.message, cx) {
             return Some(refusal);
         }
+        if send.message.hints.contains(Hints::DIRECT) {
+            if !has_routes(cx) {
+                return Some(SendRefusal::NoService(routes::SERVICE));
+            }
+            // RSVP does not know the addressees of a direct message.
+            return send.sync.is_some().then_some(SendRefusal::NoRsvp);
+        }
         let no_rsvp =
             send.sync.is_some() && cx.ask_below(|reply| Query::SyncDefaults(reply)).is_none();
         no_rsvp.then_some(SendRefusal::NoRsvp)
@@ -351,6 +368,22 @@ impl Admission {
             let token = cx.app_token(op);
             cx.resolve(token, Err(why));
         }
+    }
+
+    fn change_interest(&mut self, event: RouteEvent, cx: &mut Cx<'_>) {
+        if let RouteEvent::AwaitInterest { op, .. } = event {
+            self.operations.insert(op, PendingLocation::Below);
+            let refusal = if self.state != State::Open {
+                Some(SendRefusal::Closed)
+            } else {
+                (!has_routes(cx)).then_some(SendRefusal::NoService(routes::SERVICE))
+            };
+            if let Some(why) = refusal {
+                let token = cx.app_token(op);
+                return cx.resolve(token, Err(why));
+            }
+        }
+        cx.raise(Dir::Down, event);
     }
 
     fn capacity(&self, key: QueueKey, bytes: u64, cx: &Cx<'_>) -> SendCapacity {
@@ -558,6 +591,14 @@ impl Protocol for Admission {
 
     /// Passes a run down as a unit if each of its messages would be passed down immediately.
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if run.is_direct {
+            if self.state != State::Open {
+                run.payloads.clear();
+            }
+            run.serial = self.next_serial();
+            self.has_sent_direct = true;
+            return RunFlow::Pass;
+        }
         let to = run.to();
         let key = (to.map_or(Destination::All, Destination::One), false);
         let open =
@@ -601,6 +642,7 @@ impl Protocol for Admission {
                 cx.raise(Dir::Down, MembershipEvent::Exclude([cx.local()].into()));
             }
             Command::ReadersProgressed => cx.raise(Dir::Down, FlowEvent::ReadersProgressed),
+            Command::Route(event) => self.change_interest(event, cx),
             Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {
@@ -754,6 +796,10 @@ impl Protocol for Admission {
             );
         }
     }
+}
+
+fn has_routes(cx: &Cx<'_>) -> bool {
+    cx.ask_below(|reply| Query::DirectBacklog(reply)).is_some()
 }
 
 /// Returns how long a send may wait for credit in this pool, if such sends are to fail.

@@ -81,7 +81,7 @@ impl Protocol for FlowControl {
     fn spec(&self) -> Spec {
         let (traffic, provides): (_, &'static [Facility]) = match self.pool {
             Pool::Unicast => (Traffic::Unicast, &[Facility::UnicastCredits]),
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => {
+            Pool::Multicast | Pool::Exempt | Pool::Ordered | Pool::Direct => {
                 (Traffic::Multicast, &[Facility::MulticastCredits])
             }
         };

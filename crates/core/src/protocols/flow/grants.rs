@@ -226,7 +226,7 @@ impl FlowControl {
     fn has_undelivered(&self, from: Uuid, cx: &Cx<'_>) -> bool {
         let kind = match self.pool {
             Pool::Unicast => WindowKind::UnicastReceive,
-            Pool::Multicast | Pool::Exempt | Pool::Ordered => {
+            Pool::Multicast | Pool::Exempt | Pool::Ordered | Pool::Direct => {
                 // GMS defers the multicasts that follow a pending view. With view synchrony, reliable
                 // multicast holds them instead, and releases them only after the view is installed.
                 if cx.group().pending_view.is_some() || are_multicasts_held(cx) {

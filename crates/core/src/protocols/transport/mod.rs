@@ -381,6 +381,7 @@ impl Protocol for Transport {
             Query::Suspects(reply) => reply.send(self.lost_connections.as_ref()?.suspicions()),
             Query::Unsent(reply) => reply.send(self.paths.as_ref()?.unsent()?),
             Query::IsQueued(id, to, reply) => reply.send(self.paths.as_ref()?.is_queued(*id, *to)),
+            Query::QueuedFor(member, reply) => reply.send(self.paths.as_ref()?.queued_for(*member)),
             Query::RoundTripTime(member, reply) => {
                 reply.send(self.paths.as_ref()?.round_trip_time(*member)?)
             }

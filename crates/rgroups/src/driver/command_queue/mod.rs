@@ -3,11 +3,13 @@
 //! The same lock protects the [`SendWindows`]. Checking that a message fits its window and queueing
 //! it are therefore one atomic step.
 
+mod direct_windows;
 mod gate;
 mod replies;
 mod request;
 mod route_windows;
 
+pub(crate) use self::direct_windows::DirectWindows;
 pub(crate) use self::gate::{Gate, Path};
 pub(crate) use self::replies::{Replies, Reply};
 pub(crate) use self::request::{Charge, Request, Verdict, Waiter};
@@ -27,7 +29,7 @@ use rgroups_core::node::{QueueId, SendWindows, WindowUpdate, send_cost};
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::types::message_batch::plain_payload;
-use rgroups_core::wire::route::Route;
+use rgroups_core::wire::route::{Route, RouteFrame};
 use rgroups_core::{
     Command, MessageBatch, MessageRun, OpId, OpResult, SendRefusal, Time, Uuid, wire,
 };
@@ -60,6 +62,7 @@ struct State {
     phase: Phase,
     windows: SendWindows,
     gate: Gate,
+    direct_windows: DirectWindows,
 
     /// While the member is lent to a runtime: its lender, and the waker of its task.
     borrower: Option<(Arc<Lender>, Waker)>,
@@ -134,6 +137,7 @@ impl CommandQueue {
         waker: Waker,
         windows: SendWindows,
         route_windows: RouteWindows,
+        direct_windows: DirectWindows,
     ) -> Self {
         let state = State {
             requests: VecDeque::new(),
@@ -141,6 +145,7 @@ impl CommandQueue {
             phase: Phase::Open,
             windows,
             gate: Gate { windows: route_windows, ..Gate::default() },
+            direct_windows,
             borrower: None,
             unannounced_bytes: 0,
         };
@@ -285,6 +290,31 @@ impl CommandQueue {
         state.queue_probes();
         self.notify(state, Caller::MayRunTurn);
         true
+    }
+
+    /// Queues a message of a direct route if it fits its window, and then takes `payload`.
+    pub(crate) fn attempt_direct(
+        &self,
+        route: &Route,
+        payload: &mut Bytes,
+        effort: Effort,
+    ) -> bool {
+        let cost = send_cost(payload.len());
+        let mut state = self.lock();
+        self.send_counts.record();
+        let is_open = state.phase == Phase::Open && state.bytes <= LIMIT;
+        if !is_open || !state.direct_windows.admit(route, cost, effort == Effort::Try) {
+            return false;
+        }
+        state.bytes += cost;
+        state.push_direct(self.local, route, std::mem::take(payload), cost);
+        let caller = if effort == Effort::Try { Caller::OnlyQueues } else { Caller::MayRunTurn };
+        self.notify(state, caller);
+        true
+    }
+
+    pub(super) fn with_direct_windows(&self, change: impl FnOnce(&mut DirectWindows)) {
+        change(&mut self.lock().direct_windows);
     }
 
     /// Returns a new operation id.
@@ -461,6 +491,11 @@ impl CommandQueue {
             {
                 bytes += cost;
                 state.windows.submitted(queue, cost);
+                if let Request::Messages(MessageBatch::Run(run), _) = &request
+                    && let Some(key) = direct_route(run)
+                {
+                    state.direct_windows.submitted(key, cost);
+                }
             }
             taken.push(request);
         }
@@ -550,6 +585,7 @@ impl State {
             self.requests.back_mut()
             && *total < MAX_RUN_COST
             && run.to() == dest
+            && !run.is_direct
         {
             run.payloads.push(payload);
             *total += cost;
@@ -558,6 +594,28 @@ impl State {
         let run = MessageBatch::Run(MessageRun::sent_to(local, dest, [payload].into()));
         self.requests.push_back(Request::Messages(run, (queue, cost)));
     }
+
+    /// Like [`State::push_plain`], for a direct message. Such a run has one route.
+    fn push_direct(&mut self, local: Uuid, route: &Route, payload: Bytes, cost: u64) {
+        if let Some(Request::Messages(MessageBatch::Run(run), (_, total))) =
+            self.requests.back_mut()
+            && *total < MAX_RUN_COST
+            && direct_route(run) == Some(route.key())
+        {
+            run.payloads.push(payload);
+            *total += cost;
+            return;
+        }
+        let run = MessageRun { is_direct: true, ..MessageRun::sent(local, [payload].into()) };
+        self.requests.push_back(Request::Messages(MessageBatch::Run(run), (QueueId::Free, cost)));
+    }
+}
+
+/// Returns the key of the route of a direct run.
+#[inline]
+fn direct_route(run: &MessageRun) -> Option<&[u8]> {
+    let first = run.payloads.first().filter(|_| run.is_direct)?;
+    Some(RouteFrame::read(first)?.route)
 }
 
 #[cfg(test)]
@@ -578,6 +636,7 @@ mod tests {
             Waker::noop().clone(),
             SendWindows::default(),
             RouteWindows::default(),
+            DirectWindows::default(),
         );
         let (mut call, cx) = (pin!(flush(&queue)), &mut Context::from_waker(Waker::noop()));
         assert!(call.as_mut().poll(cx).is_pending());
@@ -599,6 +658,7 @@ mod tests {
             Waker::noop().clone(),
             SendWindows::default(),
             RouteWindows::default(),
+            DirectWindows::default(),
         );
         assert!(pin!(flush(&queue)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         let mut requests = Vec::new();

@@ -563,7 +563,7 @@ impl Inbox {
         drop(state);
         drop(waker);
         if let Some(shared) = self.shared() {
-            shared.routes.remove_if_unused(&self.route);
+            shared.routes.remove_if_unused(&shared, &self.route);
         }
     }
 

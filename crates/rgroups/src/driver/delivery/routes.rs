@@ -4,16 +4,17 @@ use super::backlog_index::{Backlog, BacklogIndex};
 use super::held_credit::HeldCredit;
 use super::queue::SharedQueue;
 use super::{Inbox, Item};
+use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
 use crate::driver::waiting_tasks::WaitingTasks;
 use crate::log::log;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
 use crate::types::member_report::TopicReport;
-use rgroups_core::Time;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{RAW, Route, RouteKind};
+use rgroups_core::{Command, RouteEvent, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -79,6 +80,7 @@ impl Routes {
         let has_readers = queue.lock().has_readers();
         if has_readers && table.queues.insert(route.clone(), queue).is_none() {
             table.topics += u64::from(route.is(RouteKind::Topic));
+            announce(shared, route, RouteEvent::Subscribe);
         }
         if table.is_closed {
             drop(table);
@@ -95,12 +97,13 @@ impl Routes {
     }
 
     /// Removes the queue of a named route if its last reader is gone.
-    pub(super) fn remove_if_unused(&self, route: &Route) {
+    pub(super) fn remove_if_unused(&self, shared: &Shared, route: &Route) {
         let mut table = self.lock();
         let is_unused = table.queues.get(route).is_some_and(|queue| !queue.lock().has_readers());
         if is_unused && !route.is(RouteKind::Raw) {
             table.queues.remove(route);
             table.topics -= u64::from(route.is(RouteKind::Topic));
+            announce(shared, route, RouteEvent::Unsubscribe);
             self.backlogged.remove_route(route);
             self.holding_credit.remove_route(route);
         }
@@ -240,6 +243,14 @@ impl Routes {
     pub(crate) fn close(&self) {
         self.lock().is_closed = true;
         self.select(|_| true).iter().for_each(|inbox| inbox.end());
+    }
+}
+
+/// Tells ROUTES that a topic has got its first reader or lost its last. The caller holds the lock of the
+/// table, which keeps these events in order.
+fn announce(shared: &Shared, route: &Route, event: fn(Route) -> RouteEvent) {
+    if shared.has_direct_routes && route.is(RouteKind::Topic) {
+        shared.commands.push(Request::Command(Command::Route(event(route.clone()))));
     }
 }
 

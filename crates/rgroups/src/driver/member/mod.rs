@@ -4,6 +4,7 @@
 //! Requests of the application arrive through the [command queue](super::command_queue), and events
 //! return through the [delivery path](super::delivery).
 
+mod direct_routes;
 #[cfg(feature = "testing")]
 mod invariants;
 #[cfg(feature = "testing")]
@@ -13,7 +14,7 @@ mod stuck_readers;
 use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
-use super::command_queue::Request;
+use super::command_queue::{DirectWindows, Request};
 use super::pending::{Open, Pending};
 use super::providers::Providers;
 use super::report;
@@ -37,9 +38,11 @@ use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
 use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
+use rgroups_core::protocols::routes::MessagesMissed;
 use rgroups_core::services::rpc::Draining;
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
+use rgroups_core::wire::Hints;
 use rgroups_core::wire::route::Route;
 use rgroups_core::{
     AppEvent, Command, MessageBatch, Notice, OpId, OpResult, Operation, Query, ServiceRequest,
@@ -142,6 +145,7 @@ pub(crate) struct Member {
     /// The count of credit grants when the multicast window was last published with ample credit. It is
     /// published again after the next grant.
     grants_published: Option<u64>,
+    direct_routes: direct_routes::DirectRoutes,
     /// Whether `Shared::blocked` is set.
     is_blocked: bool,
     stats: Stats,
@@ -201,6 +205,7 @@ impl Member {
             dirty_queues: Vec::new(),
             max: BTreeMap::new(),
             grants_published: None,
+            direct_routes: direct_routes::DirectRoutes::default(),
             is_blocked: false,
             stats: Stats::default(),
             waiting_since: None,
@@ -318,6 +323,7 @@ impl Member {
         self.next_check = now + CHECK_INTERVAL;
         self.check_readers(now);
         self.shared.commands.with_gate(|gate| gate.windows.repeat_probes());
+        self.shared.commands.with_direct_windows(DirectWindows::forget_idle);
         self.backpressure.repeat_status(now, &mut self.node);
     }
 
@@ -477,7 +483,12 @@ impl Member {
                     return list.messages.into_iter().for_each(|m| self.send(m.wire.into()));
                 }
                 self.stats.payload_sent += batch.payload_bytes();
-                self.dirty_queues.push(queue);
+                match &batch {
+                    MessageBatch::Run(run) if run.is_direct => {
+                        self.direct_routes.note_sent(&run.payloads[0]);
+                    }
+                    _ => self.dirty_queues.push(queue),
+                }
                 self.submit_sends(now);
                 return self.node.submit_batch(now, batch);
             }
@@ -548,6 +559,9 @@ impl Member {
         self.dirty_queues
             .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
         self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
+        if send.message.hints.contains(Hints::DIRECT) {
+            self.direct_routes.note_sent(send.message.body.as_bytes().map_or(&[], |b| b));
+        }
         self.sends.push(send);
     }
 
@@ -587,6 +601,8 @@ impl Member {
             self.departing(now, departing);
         } else if let Some(Draining { members }) = notice.body.get() {
             self.shared.view.modify(|state| state.draining = members.as_slice().into());
+        } else if let Some(MessagesMissed { from, route }) = notice.body.get() {
+            self.report_gap(route.as_ref(), &Gap::MemberLost { member: Address(*from) });
         } else if let Some(suspicion) = notice.body.get() {
             self.reporter.record_evidence(now, suspicion);
         } else if let Some(request) = notice.body.get() {
@@ -636,11 +652,7 @@ impl Member {
             }
             AppEvent::Blocked { by, since, .. } => self.blocked(now, by, None, since),
             AppEvent::Dropped { from, route } => {
-                let gap = Gap::Dropped { from: Address(from) };
-                match route {
-                    Some(route) => self.shared.routes.report_gap_on(&route, &gap),
-                    None => self.shared.routes.report_gap(&gap),
-                }
+                self.report_gap(route.as_ref(), &Gap::Dropped { from: Address(from) });
             }
             AppEvent::Rejoining { reason } => {
                 self.reporter.is_rejoining = true;
@@ -784,6 +796,14 @@ impl Member {
         }
     }
 
+    /// Reports a gap to the subscriptions of `route`, or to all.
+    fn report_gap(&self, route: Option<&Route>, gap: &Gap) {
+        match route {
+            Some(route) => self.shared.routes.report_gap_on(route, gap),
+            None => self.shared.routes.report_gap(gap),
+        }
+    }
+
     fn report_lost(&self, members: &[Address]) {
         for &member in members {
             self.shared.routes.report_gap(&Gap::MemberLost { member });
@@ -849,6 +869,7 @@ impl Member {
         if !self.dirty_queues.is_empty() || self.pending.has_completed() {
             self.publish_windows();
         }
+        self.direct_routes.publish(&self.node, &self.shared.commands);
         if !self.has_waiting_sends() && std::mem::take(&mut self.is_blocked) {
             *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
@@ -974,6 +995,7 @@ impl Member {
 /// Returns whether a request may use multicast credit.
 fn may_multicast(request: &Request) -> bool {
     match request {
+        Request::Messages(MessageBatch::Run(run), _) if run.is_direct => false,
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
         Request::Consumed(_) | Request::GateChanged => false,
         // An RPC response is a unicast.

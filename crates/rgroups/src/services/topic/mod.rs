@@ -34,6 +34,7 @@
 //! - JGroups members would mistake topic messages for their application's, so publishing fails while
 //!   the view contains one. A JGroups member that joins while a message is queued can receive it.
 
+mod direct;
 mod extents;
 mod frame_buffer;
 mod sink_slot;
@@ -64,6 +65,16 @@ use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
 
+/// How the messages of a handle travel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Carrier {
+    /// To all members.
+    Broadcast,
+    /// Only to the members that subscribe.
+    #[cfg_attr(not(feature = "unstable"), expect(dead_code))]
+    Direct,
+}
+
 /// A handle to a topic whose messages are of type `T`. Created by [`Channel::topic`].
 ///
 /// Each handle [reports the failures](SyncOutcome#earlier-messages) of earlier messages once, so
@@ -75,6 +86,7 @@ pub struct Topic<T, C = Cbor> {
     name: Arc<str>,
     route: Route,
     echo: bool,
+    carrier: Carrier,
     headers: Headers,
     cursor: Cursor,
     sink: SinkSlot,
@@ -160,6 +172,7 @@ impl Channel {
             cursor: self.shared().reported_incidents.cursor(&route),
             route,
             echo: true,
+            carrier: Carrier::Broadcast,
             headers: Headers::new(),
             sink: SinkSlot::default(),
             types: PhantomData,
@@ -175,6 +188,7 @@ impl<T, C> Topic<T, C> {
             name: Arc::clone(&self.name),
             route: self.route.clone(),
             echo: self.echo,
+            carrier: self.carrier,
             headers: self.headers.clone(),
             sink: SinkSlot::default(),
             types: PhantomData,
@@ -196,8 +210,8 @@ impl<T, C> Topic<T, C> {
     /// Returns a handle that encodes and decodes with another codec.
     #[must_use]
     pub fn with_codec<D>(self) -> Topic<T, D> {
-        let Self { channel, name, route, echo, headers, cursor, sink, types: _ } = self;
-        Topic { channel, name, route, echo, headers, cursor, sink, types: PhantomData }
+        let Self { channel, name, route, echo, carrier, headers, cursor, sink, types: _ } = self;
+        Topic { channel, name, route, echo, carrier, headers, cursor, sink, types: PhantomData }
     }
 
     /// Returns a handle whose messages carry `headers`. Default: none.
@@ -240,7 +254,7 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         let frame = self.frame(value);
         async move {
             self.sink.wait().await;
-            send(&self.channel, &self.route, frame).await
+            send(&self.channel, &self.route, self.carrier, frame).await
         }
     }
 
@@ -253,6 +267,10 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         let full = |blocked_on| TopicError::Full { topic: self.name.to_string(), blocked_on };
         if !self.sink.try_finish() {
             return Err(full(None));
+        }
+        if self.carrier == Carrier::Direct {
+            let is_sent = direct::try_send(&self.channel, &self.route, self.frame(value)?)?;
+            return if is_sent { Ok(()) } else { Err(full(None)) };
         }
         self.channel.try_send_wire(message(self.frame(value)?), &self.route, full)
     }
@@ -288,7 +306,10 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         options: AckOptions,
     ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
         let Self { channel, route, cursor, sink, .. } = self;
-        let frame = self.frame(value);
+        let frame = match self.carrier {
+            Carrier::Broadcast => self.frame(value),
+            Carrier::Direct => Err(SendError::NoRsvp.into()),
+        };
         async move {
             let frame = coop::charge_error(frame).await?;
             sink.wait().await;
@@ -299,7 +320,9 @@ impl<T, C: Encoder<T>> Topic<T, C> {
 
     fn frame(&self, value: &T) -> Result<Bytes, TopicError> {
         let topic = || self.name.to_string();
-        if let Some(member) = self.channel.shared().jgroups_member() {
+        if self.carrier == Carrier::Broadcast
+            && let Some(member) = self.channel.shared().jgroups_member()
+        {
             return Err(TopicError::JGroupsMember { topic: topic(), member });
         }
         if self.name.len() > MAX_NAME {
@@ -325,13 +348,18 @@ fn message(frame: Bytes) -> wire::Message {
 async fn send(
     channel: &Channel,
     route: &Route,
+    carrier: Carrier,
     frame: Result<Bytes, TopicError>,
 ) -> Result<(), TopicError> {
     let mut frame = match frame {
         Ok(frame) => frame,
         Err(reason) => return coop::charge_error(Err(reason)).await,
     };
-    if !channel.send_plain(route, &mut frame) {
+    if carrier == Carrier::Direct {
+        if !direct::send_at_once(channel, route, &mut frame) {
+            coop::charge_error(Box::pin(direct::send(channel, frame)).await).await?;
+        }
+    } else if !channel.send_plain(route, &mut frame) {
         // Boxed, so that the future is small in the common case.
         let sent = Box::pin(channel.send_wire(message(frame), route, None)).await;
         coop::charge_error(sent).await?;
@@ -351,8 +379,8 @@ impl<T, C: Encoder<T>> Sink<T> for Topic<T, C> {
         let this = self.get_mut();
         let frame = this.frame(&value);
         let channel = this.channel.clone_without_cursor();
-        let route = this.route.clone();
-        this.sink.set(async move { send(&channel, &route, frame).await });
+        let (route, carrier) = (this.route.clone(), this.carrier);
+        this.sink.set(async move { send(&channel, &route, carrier, frame).await });
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! applies to. Their `Requirements:` lines are listed in `docs/reference/verification.md`.
 
 mod batches;
+mod direct;
 mod drain;
 mod exclusion;
 mod fan_out;

@@ -44,7 +44,7 @@ impl<'a> SendCosts<'a> {
         let addressed = all.filter(|m| match pool {
             Pool::Unicast => m.is_addressed_to(receiver),
             Pool::Multicast => m.to.is_none() && (m.loopback || !to_self),
-            Pool::Exempt | Pool::Ordered => false,
+            Pool::Exempt | Pool::Ordered | Pool::Direct => false,
         });
         addressed.map(|m| self.cost(m.size as u64)).sum()
     }

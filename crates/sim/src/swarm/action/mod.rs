@@ -39,6 +39,9 @@ impl Action {
             | Action::Rpc(n, _)
             | Action::CounterOp(n, ..)
             | Action::UpdateMap(n, ..)
+            | Action::Subscribe(n, _)
+            | Action::Unsubscribe(n, _)
+            | Action::Publish(n, ..)
             | Action::FetchState(n, ..)
             | Action::SetStatePolicy(n, _) => Some(n),
             Action::Partition(_) | Action::BlockLink(..) | Action::Heal | Action::Await(..) => None,
@@ -80,6 +83,11 @@ impl fmt::Display for Action {
             Action::Flush(n, None) => write!(f, "flush {n}"),
             Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
             Action::SetFailing(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
+            Action::Subscribe(n, topic) => write!(f, "subscribe {n} {topic}"),
+            Action::Unsubscribe(n, topic) => write!(f, "unsubscribe {n} {topic}"),
+            Action::Publish(n, topic, size, count) => {
+                write!(f, "publish {n} {topic} {size} {count}")
+            }
             Action::Rpc(from, call) => write_call(f, from, call),
             Action::UpdateMap(n, change, within) => {
                 write!(f, "change {n} ")?;

@@ -46,6 +46,12 @@ impl Action {
             "flush" if w.next_if("within") => Action::Flush(n, Some(time(w)?)),
             "flush" => Action::Flush(n, None),
             "fail" => Action::SetFailing(n, one_of(w, &[(true, "on"), (false, "off")])?),
+            "subscribe" => Action::Subscribe(n, w.number("the topic")?),
+            "unsubscribe" => Action::Unsubscribe(n, w.number("the topic")?),
+            "publish" => {
+                let topic = w.number("the topic")?;
+                Action::Publish(n, topic, w.number("the size")?, w.number("the count")?)
+            }
             "call" => Action::Rpc(n, call(w)?),
             "change" => Action::UpdateMap(n, change(w)?, after(w, "within")?),
             "count" => {

@@ -10,6 +10,7 @@ mod cascades;
 mod proxies;
 mod second_faults;
 mod shared;
+mod topics;
 mod variety;
 
 use super::plan::StackParams;
@@ -99,6 +100,12 @@ pub enum Action {
     CounterOp(String, &'static str, CounterAction, Duration),
     /// Updates the replicated map, with this timeout.
     UpdateMap(String, Change, Duration),
+    /// Subscribes to this direct topic.
+    Subscribe(String, u8),
+    /// Ends the subscription to this direct topic.
+    Unsubscribe(String, u8),
+    /// Publishes to this direct topic: messages of this size in bytes, and this many.
+    Publish(String, u8, usize, usize),
     /// Fetches the state from this member, or from any provider, with this timeout.
     FetchState(String, Option<String>, Duration),
     /// Sets how the application responds to state requests.
@@ -228,6 +235,10 @@ impl Configuration {
         if run_spec.proxies {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0060);
             draw.proxies(run_spec);
+        }
+        if run_spec.topics {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0070);
+            draw.topics(stack_params.max_credits);
         }
         let mut link = link;
         if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {

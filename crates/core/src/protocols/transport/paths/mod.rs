@@ -189,6 +189,11 @@ impl Paths {
         self.multicast_queue.holds(id) || path.is_some_and(|p| p.unicast_queue.holds(id))
     }
 
+    /// Returns the bytes of the queued unicasts to `member`.
+    pub(super) fn queued_for(&self, member: Uuid) -> u64 {
+        self.paths.get(&member).map_or(0, |path| path.unicast_queue.queued_bytes() as u64)
+    }
+
     /// Sends a packet, or queues its data until the window and the pacer allow it.
     pub(super) fn send(&mut self, packet: Packet, cx: &mut Cx<'_>) {
         let dest = match packet.frame.target {

@@ -1,0 +1,188 @@
+//! The *interest* of a member: the routes that it wants to receive. Each member owns its table, and the
+//! others keep a copy.
+
+use crate::Time;
+use crate::wire::session::{RouteHash, write_hashes};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use bytes::Bytes;
+use core::time::Duration;
+
+/// How long an entry outlasts its last subscription, so that a quick succession of them costs nothing.
+const LINGER: Duration = Duration::from_secs(1);
+/// The least time between two announcements.
+const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_millis(1);
+/// The number of entries beyond which a peer counts as wanting everything.
+const MAX_PEER_ENTRIES: usize = if cfg!(test) { 5_000 } else { 1_000_000 };
+
+#[derive(Debug)]
+struct Entry {
+    subscriptions: u64,
+    /// The version that has added it.
+    version: u64,
+    /// When it is removed, if it has no subscription by then.
+    expires: Time,
+}
+
+/// The changes from one version of the interest to the next.
+#[derive(Debug)]
+pub(super) struct Announcement {
+    pub(super) version: u64,
+    pub(super) added: Bytes,
+    pub(super) removed: Bytes,
+}
+
+/// This member's table.
+#[derive(Debug)]
+pub(super) struct OwnInterest {
+    entries: BTreeMap<RouteHash, Entry>,
+    /// The last version that was announced. The first is 1.
+    version: u64,
+    newest_entry_version: u64,
+    /// The routes whose entry has been added or removed since.
+    changed: BTreeSet<RouteHash>,
+    next_announcement: Time,
+    /// The entries that may expire, in order.
+    expiries: VecDeque<(Time, RouteHash)>,
+    /// The encoded table, which new sessions share.
+    snapshot: Option<Bytes>,
+}
+
+impl Default for OwnInterest {
+    fn default() -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            version: 1,
+            newest_entry_version: 0,
+            changed: BTreeSet::new(),
+            next_announcement: Time::ZERO,
+            expiries: VecDeque::new(),
+            snapshot: None,
+        }
+    }
+}
+
+impl OwnInterest {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn subscribe(&mut self, route: RouteHash) {
+        let entry = self.entries.entry(route).or_insert_with(|| {
+            self.changed.insert(route);
+            self.snapshot = None;
+            self.newest_entry_version = self.version + 1;
+            Entry { subscriptions: 0, version: self.version + 1, expires: Time::ZERO }
+        });
+        entry.subscriptions += 1;
+    }
+
+    pub(super) fn unsubscribe(&mut self, route: RouteHash, now: Time) {
+        let Some(entry) = self.entries.get_mut(&route) else { return };
+        entry.subscriptions = entry.subscriptions.saturating_sub(1);
+        if entry.subscriptions == 0 {
+            entry.expires = now + LINGER;
+            self.expiries.push_back((entry.expires, route));
+        }
+    }
+
+    /// Returns the first version that has an entry for `route`, if there is one.
+    pub(super) fn version_of(&self, route: RouteHash) -> Option<u64> {
+        self.entries.get(&route).map(|entry| entry.version)
+    }
+
+    /// Returns the version that has added the newest entry, or 0.
+    pub(super) fn newest_entry_version(&self) -> u64 {
+        self.newest_entry_version
+    }
+
+    /// Returns the encoded table, and a version whose entries it includes unless they have expired.
+    pub(super) fn snapshot(&mut self) -> (Bytes, u64) {
+        let hashes =
+            self.snapshot.get_or_insert_with(|| write_hashes(self.entries.keys().copied()));
+        (hashes.clone(), self.version)
+    }
+
+    /// Returns when [`OwnInterest::announce`] is due.
+    pub(super) fn next_change(&self) -> Option<Time> {
+        if !self.changed.is_empty() {
+            return Some(self.next_announcement);
+        }
+        self.expiries.front().map(|(at, _)| self.next_announcement.max(*at))
+    }
+
+    /// Removes the expired entries, and starts a new version if anything has changed.
+    pub(super) fn announce(&mut self, now: Time) -> Option<Announcement> {
+        self.next_announcement = now + ANNOUNCEMENT_INTERVAL;
+        while let Some((_, route)) = self.expiries.pop_front_if(|(at, _)| *at <= now) {
+            if self.entries.get(&route).is_some_and(|e| e.subscriptions == 0 && e.expires <= now) {
+                self.entries.remove(&route);
+                self.changed.insert(route);
+                self.snapshot = None;
+            }
+        }
+        if self.changed.is_empty() {
+            return None;
+        }
+        self.version += 1;
+        let changed = core::mem::take(&mut self.changed);
+        let select = |is_wanted| {
+            let routes = changed.iter().copied();
+            write_hashes(routes.filter(|route| self.entries.contains_key(route) == is_wanted))
+        };
+        Some(Announcement { version: self.version, added: select(true), removed: select(false) })
+    }
+}
+
+/// The copy of a peer's table.
+#[derive(Debug)]
+pub(super) enum PeerInterest {
+    /// Its snapshot has not ended, so it may want any route.
+    Incomplete(BTreeSet<RouteHash>),
+    Complete(BTreeSet<RouteHash>),
+    /// Its table has exceeded [`MAX_PEER_ENTRIES`].
+    Everything,
+}
+
+impl Default for PeerInterest {
+    fn default() -> Self {
+        Self::Incomplete(BTreeSet::new())
+    }
+}
+
+impl PeerInterest {
+    #[inline]
+    pub(super) fn wants(&self, route: RouteHash) -> bool {
+        match self {
+            Self::Complete(routes) => routes.contains(&route),
+            Self::Incomplete(_) | Self::Everything => true,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Incomplete(routes) | Self::Complete(routes) => routes.len(),
+            Self::Everything => 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>) {
+        let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
+        routes.extend(added);
+        if routes.len() > MAX_PEER_ENTRIES {
+            *self = Self::Everything;
+        }
+    }
+
+    pub(super) fn remove(&mut self, removed: impl Iterator<Item = RouteHash>) {
+        let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
+        for route in removed {
+            routes.remove(&route);
+        }
+    }
+
+    pub(super) fn complete(&mut self) {
+        if let Self::Incomplete(routes) = self {
+            *self = Self::Complete(core::mem::take(routes));
+        }
+    }
+}

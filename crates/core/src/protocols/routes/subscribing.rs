@@ -1,0 +1,132 @@
+//! Announces this member's interest, and waits until the peers have confirmed it.
+//!
+//! A silent peer delays a subscribe only once. The subscribe then completes without it, and gets a gap when
+//! that peer confirms or is removed.
+
+use super::scheduler::Content;
+use super::{ANNOUNCE, Routes, SUBSCRIBE, hash_of};
+use crate::wire::route::Route;
+use crate::{Cx, OpId, SendRefusal, SendToken, Time, Withdrawal};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long a subscribe waits for a peer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct PendingSubscribe {
+    token: SendToken,
+    /// `None` if it waits for all routes.
+    route: Option<Route>,
+    /// The version of the interest that the peers must confirm.
+    version: u64,
+    deadline: Time,
+}
+
+impl Routes {
+    pub(super) fn subscribe(&mut self, route: &Route, cx: &mut Cx<'_>) {
+        self.interest.subscribe(hash_of(route.key()));
+        self.schedule_announcement(cx);
+    }
+
+    pub(super) fn unsubscribe(&mut self, route: &Route, cx: &mut Cx<'_>) {
+        self.interest.unsubscribe(hash_of(route.key()), cx.now);
+        self.schedule_announcement(cx);
+    }
+
+    fn schedule_announcement(&mut self, cx: &mut Cx<'_>) {
+        if let Some(at) = self.interest.next_change() {
+            cx.arm_by(ANNOUNCE, at.max(cx.now));
+        }
+    }
+
+    pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
+        if let Some(changes) = self.interest.announce(cx.now) {
+            for session in self.sessions.values_mut() {
+                if !changes.removed.is_empty() {
+                    session.scheduler.push(Content::Unsubscribe, changes.removed.clone());
+                }
+                // A subscribe may wait for this version although its entry has expired already.
+                if changes.version == self.interest.newest_entry_version() {
+                    let content = Content::Subscribe { version: changes.version };
+                    session.scheduler.push(content, changes.added.clone());
+                }
+            }
+        }
+        self.schedule_announcement(cx);
+    }
+
+    /// Starts an operation that completes once the peers know the entry of `route`, or all entries.
+    pub(super) fn await_interest(&mut self, route: Option<&Route>, op: OpId, cx: &mut Cx<'_>) {
+        let newest = self.interest.newest_entry_version();
+        let version = match route {
+            Some(route) => self.interest.version_of(hash_of(route.key())).unwrap_or(0),
+            None => newest,
+        };
+        let token = cx.app_token(op);
+        let deadline = cx.now + PATIENCE;
+        let subscribe = PendingSubscribe { token, route: route.cloned(), version, deadline };
+        if version <= self.confirmed_version() {
+            return self.complete(subscribe, cx);
+        }
+        // Waiting for the newest entry keeps the queue in the order of completion.
+        self.subscribes.push_back(PendingSubscribe { version: newest, ..subscribe });
+        cx.arm_if_idle(SUBSCRIBE, deadline);
+    }
+
+    /// Returns the version that all peers have confirmed, except for the silent ones.
+    fn confirmed_version(&self) -> u64 {
+        let responsive = self.sessions.values().filter(|session| !session.is_silent);
+        responsive.map(|session| session.confirmed_version).min().unwrap_or(u64::MAX)
+    }
+
+    fn complete(&mut self, subscribe: PendingSubscribe, cx: &mut Cx<'_>) {
+        let PendingSubscribe { token, route, version, .. } = subscribe;
+        for session in self.sessions.values_mut().filter(|s| s.confirmed_version < version) {
+            let routes = session.late_subscribes.entry(version).or_default();
+            if routes.last() != Some(&route) {
+                routes.push(route.clone());
+            }
+        }
+        cx.resolve(token, Ok(()));
+    }
+
+    pub(super) fn complete_subscribes(&mut self, cx: &mut Cx<'_>) {
+        if self.subscribes.is_empty() {
+            return;
+        }
+        let confirmed = self.confirmed_version();
+        while let Some(subscribe) = self.subscribes.pop_front_if(|s| s.version <= confirmed) {
+            self.complete(subscribe, cx);
+        }
+        cx.set_timer(SUBSCRIBE, self.subscribes.front().map(|subscribe| subscribe.deadline));
+    }
+
+    pub(super) fn stop_waiting_for_silent_peers(&mut self, cx: &mut Cx<'_>) {
+        let Some(oldest) = self.subscribes.front().filter(|s| s.deadline <= cx.now) else { return };
+        for session in self.sessions.values_mut() {
+            session.is_silent |= session.confirmed_version < oldest.version;
+        }
+    }
+
+    /// Ends the wait `op`. Returns false if `op` is another operation.
+    pub(super) fn withdraw_subscribe(
+        &mut self,
+        op: OpId,
+        cause: Withdrawal,
+        cx: &mut Cx<'_>,
+    ) -> bool {
+        let index = self.subscribes.iter().position(|s| s.token.op() == Some(op));
+        let Some(subscribe) = index.and_then(|index| self.subscribes.remove(index)) else {
+            return false;
+        };
+        cx.resolve(subscribe.token, Err(cause.refusal(Vec::new)));
+        true
+    }
+
+    pub(super) fn refuse_subscribes(&mut self, cx: &mut Cx<'_>) {
+        for subscribe in self.subscribes.drain(..) {
+            cx.resolve(subscribe.token, Err(SendRefusal::Closed));
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What applications do and observe on direct topics.
+
+use rgroups_core::{OpId, Uuid};
+
+/// A message of a direct topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// The topic.
+    pub topic: u8,
+    /// A number that is unique in the run, and higher for a later publish.
+    pub number: u64,
+}
+
+/// An event of a direct topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum TopicEvent {
+    SubscribeStarted {
+        topic: u8,
+        op: OpId,
+    },
+    SubscribeEnded {
+        op: OpId,
+        is_success: bool,
+    },
+    Unsubscribed {
+        topic: u8,
+    },
+    PublishStarted(Publication),
+    /// Ends the publish of this message, and of the earlier ones on its topic.
+    PublishEnded {
+        number: u64,
+        is_success: bool,
+    },
+    /// A message was passed to the application. `None` if it is corrupt.
+    Delivered {
+        from: Uuid,
+        publication: Option<Publication>,
+    },
+    /// The application was told that it may lack messages on this topic, or on all.
+    Gap {
+        from: Uuid,
+        topic: Option<u8>,
+    },
+}

@@ -1,0 +1,41 @@
+//! Draws the use of direct topics.
+
+use super::{Action, FAULTS_UNTIL, ScheduleBuilder};
+use rgroups_core::Duration;
+
+const TOPICS: u64 = 5;
+
+impl ScheduleBuilder {
+    /// Adds subscriptions that come and go, and publishes. Half of them lie close to another event, such
+    /// as a join or a fault. Some messages exceed the credit of `max_credits` bytes.
+    pub(super) fn topics(&mut self, max_credits: u64) {
+        let events = self.schedule.iter().filter(|(_, action)| !matches!(action, Action::Send(..)));
+        let events: Vec<Duration> = events.map(|(at, _)| *at).collect();
+        for _ in 0..120 {
+            let mut when = self.random_duration(Duration::from_secs(1), FAULTS_UNTIL);
+            if let (Some(event), true) = (self.rng.pick(&events), self.rng.chance(0.5)) {
+                when = *event + self.random_duration(Duration::ZERO, Duration::from_millis(30));
+            }
+            let when = when.min(FAULTS_UNTIL);
+            let (name, topic) = (self.random_node(), self.rng.below(TOPICS) as u8);
+            match self.rng.below(10) {
+                0 => self.at(when, Action::Unsubscribe(name, topic)),
+                1..=3 => {
+                    self.at(when, Action::Subscribe(name, topic));
+                    // This publish often starts just after the subscribe has returned.
+                    let delay = self.random_duration(Duration::ZERO, Duration::from_millis(10));
+                    let publisher = self.random_node();
+                    self.at(when + delay, Action::Publish(publisher, topic, 20, 1));
+                }
+                4 => {
+                    let size = self.rng.between(8, max_credits.min(60_000) * 3 / 2) as usize;
+                    self.at(when, Action::Publish(name, topic, size, 1));
+                }
+                _ => {
+                    let (size, count) = (self.rng.between(8, 1_200), self.rng.between(1, 20));
+                    self.at(when, Action::Publish(name, topic, size as usize, count as usize));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The frames of a *session*, in which ROUTES carries direct routes between two rgroups members
+//! (docs/reference/wire-format.md).
+//!
+//! Each frame is a reliable unicast with a [`SessionFrame`] in its envelope. Its [`FrameKind`] determines
+//! the payload. Integers in payloads are big-endian.
+
+use alloc::vec::Vec;
+use bytes::{Buf, Bytes};
+use serde::{Deserialize, Serialize};
+
+/// Identifies a route in a session: the 64-bit FNV-1a hash of its [key](crate::route::Route::key).
+pub type RouteHash = u64;
+
+/// The size of a [`RouteHash`] in a payload, in bytes.
+pub const HASH_LEN: usize = 8;
+/// The size of an entry of a [report](FrameKind::Report), in bytes.
+pub const CREDIT_LEN: usize = 16;
+/// The size of the length that precedes each message of a [chunk](FrameKind::Chunk), in bytes.
+pub const LENGTH_LEN: usize = 2;
+
+/// Identifies a session among those of one pair of members. A higher id replaces a lower one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SessionId {
+    /// The number of the view that has brought the members together.
+    pub view: u64,
+    /// How often the session has been reset since.
+    pub resets: u64,
+}
+
+/// The header of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionFrame {
+    /// The session.
+    pub session: SessionId,
+    /// The number of frames that the sender has sent before this one in the session.
+    pub number: u64,
+    /// The meaning of the payload.
+    pub kind: FrameKind,
+}
+
+/// The kind of a frame. The order of variants and fields is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FrameKind {
+    /// The first frame. It has no payload.
+    Open {
+        /// Whether the receiver may lack messages that the sender published before this session.
+        has_lost_messages: bool,
+    },
+    /// [Hashes](read_hashes) of the routes that the sender wanted when the session began.
+    Snapshot {
+        /// Whether the snapshot is complete with this frame.
+        is_last: bool,
+    },
+    /// [Hashes](read_hashes) of routes that the sender wants from now on.
+    Subscribe,
+    /// [Hashes](read_hashes) of routes that the sender no longer wants.
+    Unsubscribe,
+    /// Consecutive [messages](read_chunk) of one route.
+    Chunk {
+        /// The route.
+        #[serde(with = "postcard::fixint::be")]
+        route: RouteHash,
+    },
+    /// The next part of a message that is too large for a chunk.
+    Slice {
+        /// The route.
+        #[serde(with = "postcard::fixint::be")]
+        route: RouteHash,
+        /// Whether the message is complete with this frame.
+        is_last: bool,
+    },
+    /// Requests a report. It has no payload.
+    Ping,
+    /// Confirms frames, and returns the [credit](read_credits) of consumed messages.
+    Report {
+        /// The number of frames that the sender has received in the session.
+        received: u64,
+    },
+}
+
+/// Encodes hashes.
+pub fn write_hashes(routes: impl IntoIterator<Item = RouteHash>) -> Bytes {
+    routes.into_iter().flat_map(u64::to_be_bytes).collect()
+}
+
+/// Decodes hashes of 8 bytes each. Returns `None` if `payload` has a remainder.
+#[must_use]
+pub fn read_hashes(payload: &[u8]) -> Option<impl Iterator<Item = RouteHash>> {
+    let (hashes, []) = payload.as_chunks::<HASH_LEN>() else { return None };
+    Some(hashes.iter().map(|hash| u64::from_be_bytes(*hash)))
+}
+
+/// Encodes credits.
+pub fn write_credits(credits: impl IntoIterator<Item = (RouteHash, u64)>) -> Bytes {
+    write_hashes(credits.into_iter().flat_map(|(route, bytes)| [route, bytes]))
+}
+
+/// Decodes pairs of a hash and a number of bytes, of 8 bytes each. Returns `None` if `payload` has a
+/// remainder.
+#[must_use]
+pub fn read_credits(payload: &[u8]) -> Option<impl Iterator<Item = (RouteHash, u64)>> {
+    let (credits, []) = payload.as_chunks::<CREDIT_LEN>() else { return None };
+    Some(credits.iter().map(|credit| {
+        let mut credit = &credit[..];
+        (credit.get_u64(), credit.get_u64())
+    }))
+}
+
+/// Appends a message to a chunk.
+///
+/// # Panics
+///
+/// Panics if the message has more than 65,535 bytes.
+#[inline]
+pub fn write_message(message: &[u8], chunk: &mut Vec<u8>) {
+    let length = u16::try_from(message.len()).expect("a large message is sent in slices");
+    chunk.extend_from_slice(&length.to_be_bytes());
+    chunk.extend_from_slice(message);
+}
+
+/// Passes the messages of a chunk to `receive`. Each is a [route frame](crate::route::RouteFrame) that
+/// follows its length in 2 bytes. Returns `None` at the first one that is not.
+#[inline]
+pub fn read_chunk(mut chunk: Bytes, mut receive: impl FnMut(Bytes)) -> Option<()> {
+    while !chunk.is_empty() {
+        let length = usize::from(chunk.try_get_u16().ok()?);
+        crate::route::RouteFrame::read(chunk.get(..length)?)?;
+        receive(chunk.split_to(length));
+    }
+    Some(())
+}
