@@ -174,7 +174,7 @@ fn exemption(h: &History, member: Incarnation, message: &Published) -> Option<Ex
     };
     let is_incomplete = h
         .entries_of(publisher)
-        .any(|(_, entry)| matches!(&entry.event, EventKind::Undelivered(by) if !by.is_empty()));
+        .any(|(_, entry)| matches!(&entry.event, EventKind::Undelivered(by) if by.contains(&h.id(member))));
     if matches!(h.entries[end].event, EventKind::Died { .. }) {
         Some(Exemption::CrashedSender)
     } else if is_incomplete {

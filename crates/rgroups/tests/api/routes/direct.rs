@@ -109,16 +109,19 @@ fn small_topic_overtakes_a_large_message_on_a_slow_link() {
         let mut small = subscribe(&b, "small").await;
         let began = net.elapsed();
         topic(&a, "large").publish(&filled(LARGE)).await.unwrap();
-        let mut slowest = ms(0);
+        let mut delays = Vec::new();
         while large.load(Relaxed) == 0 {
             let sent = net.elapsed();
             topic(&a, "small").publish(&filled(10)).await.unwrap();
             assert_eq!(value(small.next().await), Ok(filled(10)));
-            slowest = slowest.max(net.elapsed() - sent);
+            delays.push(net.elapsed() - sent);
             sleep(ms(20)).await;
         }
         assert_eq!(large.load(Relaxed), LARGE);
-        assert!(slowest < ms(50), "{slowest:?}");
+        delays.sort();
+        assert!(delays[delays.len() / 2] < ms(25), "{delays:?}");
+        // UDP's slow start briefly fills the queue of the link.
+        assert!(delays[delays.len() - 1] < ms(100), "{delays:?}");
         // The link needs 1.6 s.
         assert!(net.elapsed() - began < ms(2_000), "{:?}", net.elapsed() - began);
     });

@@ -5,6 +5,7 @@ mod agreement;
 mod delivery;
 mod membership;
 mod resources;
+mod topics;
 
 use super::Exemption;
 use crate::history::History;
@@ -20,12 +21,15 @@ type Oracle = fn(&History, &Conditions) -> Vec<Violation>;
 /// case.
 fn examples(exemption: Exemption) -> &'static [Example] {
     match exemption {
-        Exemption::SeparatedMembers => {
-            &[delivery::receiver_is_excluded, agreement::survivor_missed_the_senders_merge]
-        }
-        Exemption::CrashedSender => &[delivery::sender_crashes],
+        Exemption::SeparatedMembers => &[
+            delivery::receiver_is_excluded,
+            agreement::survivor_missed_the_senders_merge,
+            topics::publisher_excludes_the_subscriber,
+        ],
+        Exemption::CrashedSender => &[delivery::sender_crashes, topics::publisher_crashes],
         Exemption::IncompleteClose => &[
             delivery::close_reports_the_loss,
+            topics::close_of_the_publisher_reports_the_loss,
             agreement::leaving_sequencer_gives_up,
             agreement::leave_of_the_sequencer_is_unconfirmed,
         ],
