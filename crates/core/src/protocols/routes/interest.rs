@@ -113,7 +113,8 @@ impl OwnInterest {
     /// Removes the expired entries, and starts a new version if anything has changed.
     pub(super) fn announce(&mut self, now: Time) -> Option<Announcement> {
         self.next_announcement = now + ANNOUNCEMENT_INTERVAL;
-        while let Some((_, route)) = self.expiries.pop_front_if(|(at, _)| *at <= now) {
+        while let Some(&(_, route)) = self.expiries.front().filter(|(at, _)| *at <= now) {
+            self.expiries.pop_front();
             if self.entries.get(&route).is_some_and(|e| e.subscriptions == 0 && e.expires <= now) {
                 self.entries.remove(&route);
                 self.changed.insert(route);

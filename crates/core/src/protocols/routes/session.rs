@@ -253,7 +253,8 @@ impl Session {
     pub(super) fn confirm(&mut self, peer: Uuid, count: u64, cx: &mut Cx<'_>) {
         self.ping = Ping::Idle;
         self.is_silent = false;
-        while let Some(frame) = self.unconfirmed.pop_front_if(|frame| frame.number < count) {
+        let confirmed = self.unconfirmed.partition_point(|frame| frame.number < count);
+        for frame in self.unconfirmed.drain(..confirmed) {
             self.has_lost_messages = false;
             self.in_flight -= frame.cost;
             self.confirmed_version = self.confirmed_version.max(frame.version);

@@ -96,7 +96,9 @@ impl Routes {
             return;
         }
         let confirmed = self.confirmed_version();
-        while let Some(subscribe) = self.subscribes.pop_front_if(|s| s.version <= confirmed) {
+        while self.subscribes.front().is_some_and(|subscribe| subscribe.version <= confirmed)
+            && let Some(subscribe) = self.subscribes.pop_front()
+        {
             self.complete(subscribe, cx);
         }
         cx.set_timer(SUBSCRIBE, self.subscribes.front().map(|subscribe| subscribe.deadline));

@@ -50,6 +50,13 @@ impl Addressees {
         all.filter(|(_, status)| **status == Status::Silent).map(|(member, _)| *member)
     }
 
+    /// Returns the members that have acknowledged the message, or have no reader for it.
+    pub(super) fn answered(&self) -> impl Iterator<Item = Uuid> {
+        let all = self.members.iter().zip(&self.statuses);
+        all.filter(|(_, status)| matches!(status, Status::Acknowledged | Status::NotSubscribed))
+            .map(|(member, _)| *member)
+    }
+
     /// Returns whether every member has a final status.
     pub(super) fn is_settled(&self) -> bool {
         !self.statuses.iter().any(|status| status.is_awaited())

@@ -34,6 +34,9 @@ impl Stream {
     }
 }
 
+/// The position up to which a member has consumed a stream, although other members have not confirmed it.
+pub(super) type EarlyConfirmations = BTreeMap<(Stream, Uuid), u64>;
+
 /// The installation of a view.
 #[derive(Clone, Copy, Debug, Default)]
 struct Installation {
@@ -115,10 +118,21 @@ enum Change {
 }
 
 impl Change {
-    fn cause(self, member: Uuid, scope: Scope, record: &Record) -> Option<Cause> {
-        let unconfirmed = |peer: Peer| match scope {
-            Scope::Unicasts => record.cause_of_departure(&Peer::default()),
-            Scope::Multicasts | Scope::Flushes => record.cause_of_departure(&peer),
+    /// Returns the incident for `record`. `consumed` is the member's [early confirmation](EarlyConfirmations).
+    fn cause(
+        self,
+        member: Uuid,
+        scope: Scope,
+        record: &Record,
+        consumed: Option<u64>,
+    ) -> Option<Cause> {
+        let unconfirmed = |mut peer: Peer| {
+            // Neither a join nor a flush concerns unicasts.
+            if scope == Scope::Unicasts {
+                peer = Peer::default();
+            }
+            peer.flushed = peer.flushed.max(consumed.unwrap_or(0));
+            record.cause_of_departure(&peer)
         };
         match self {
             Self::Departure(peer) => unconfirmed(peer),
@@ -264,7 +278,7 @@ impl Ledger {
     pub(super) fn record_loss(&mut self, member: Uuid, scope: Scope) {
         let Some(&peer) = self.peers.get(&member) else { return };
         let position = self.tick();
-        self.apply(&[(member, Change::Loss(peer, scope))], position);
+        self.apply(&[(member, Change::Loss(peer, scope))], position, &BTreeMap::new());
     }
 
     /// Returns the number of the latest view that has reunited this member with `member`, or 0.
@@ -279,12 +293,12 @@ impl Ledger {
         if view > peer.together_since {
             peer.together_since = view;
             let change = Change::Separation(*peer);
-            self.apply(&[(member, change)], view);
+            self.apply(&[(member, change)], view, &BTreeMap::new());
         }
     }
 
     #[cold]
-    pub(super) fn install(&mut self, view: &ViewChange, local: Uuid) {
+    pub(super) fn install(&mut self, view: &ViewChange, local: Uuid, early: &EarlyConfirmations) {
         let number = view.id.id;
         let now = Installation { view: number, time: self.tick() };
         if view.previous.is_none() {
@@ -306,7 +320,7 @@ impl Ledger {
         }
         self.departed.drain(..self.departed.len().saturating_sub(MAX_DEPARTED));
         if !changes.is_empty() {
-            self.apply(&changes, number);
+            self.apply(&changes, number, early);
             self.apply_to_flushes(&changes, number);
             self.records.retain(|stream, record| {
                 stream.dest.is_none_or(|dest| view.contains(dest)) || !record.incidents.is_empty()
@@ -338,14 +352,15 @@ impl Ledger {
     }
 
     /// Adds the incidents that `changes` cause to all streams.
-    fn apply(&mut self, changes: &[(Uuid, Change)], position: u64) {
+    fn apply(&mut self, changes: &[(Uuid, Change)], position: u64, early: &EarlyConfirmations) {
         // Most streams have the same incidents, and keep sharing them.
         let mut results = BTreeMap::<(Incidents, Vec<Incident>), Incidents>::new();
         let mut update = |stream: Option<Stream>, scope: Scope, record: &mut Record| {
             let mut new = Vec::new();
             for &(member, change) in changes {
+                let consumed = stream.and_then(|stream| early.get(&(stream, member)));
                 if stream.is_none_or(|stream| stream.reaches(member))
-                    && let Some(cause) = change.cause(member, scope, record)
+                    && let Some(cause) = change.cause(member, scope, record, consumed.copied())
                 {
                     new.push(Incident { scope, cause, member, position });
                 }

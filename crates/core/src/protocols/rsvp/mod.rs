@@ -212,7 +212,7 @@ impl Protocol for Rsvp {
                 self.forget_departed(view);
                 self.losses.forget_departed(view);
                 self.responses.forget_departed(view);
-                self.ledger.install(view, cx.local());
+                self.ledger.install(view, cx.local(), &self.confirmations_of_departed(view));
                 self.install(view, cx);
                 self.install_flush_view(view, cx);
             }

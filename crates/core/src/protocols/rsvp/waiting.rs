@@ -2,7 +2,7 @@
 
 use super::addressees::{Addressees, Status};
 use super::jgroups::{RECEIPT, ShortId};
-use super::ledger::{Ledger, Stream};
+use super::ledger::{EarlyConfirmations, Ledger, Stream};
 use super::probes::SyncMulticast;
 use super::{MAX_SHORT_IDS, REMIND, Rsvp};
 use crate::stack::app::{SyncEnd, SyncOutcome};
@@ -393,6 +393,19 @@ impl Rsvp {
         for caller in mem::take(&mut self.queued).into_values().filter_map(|copy| copy.caller) {
             cx.resolve(caller, Err(SendRefusal::Closed));
         }
+    }
+
+    /// Returns what the members that `view` removes have confirmed in sends that are still pending.
+    #[cold]
+    pub(super) fn confirmations_of_departed(&self, view: &ViewChange) -> EarlyConfirmations {
+        let mut confirmations = EarlyConfirmations::new();
+        // The sends are in the order of their positions.
+        for sync in self.syncs.values().filter(|sync| sync.level == SyncLevel::OnDeliver) {
+            for member in sync.addressees.answered().filter(|member| !view.contains(*member)) {
+                confirmations.insert((sync.stream(member), member), sync.position);
+            }
+        }
+        confirmations
     }
 
     /// Stops waiting for members that left. Joining members are never awaited.

@@ -71,7 +71,6 @@ enum Carrier {
     /// To all members.
     Broadcast,
     /// Only to the members that subscribe.
-    #[cfg_attr(not(feature = "unstable"), expect(dead_code))]
     Direct,
 }
 

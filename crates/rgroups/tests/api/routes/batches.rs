@@ -318,6 +318,22 @@ fn member_that_leaves_during_a_batch_is_listed_unless_it_had_confirmed_everythin
 }
 
 #[test]
+fn member_that_leaves_after_its_answer_is_not_listed_although_others_were_slower() {
+    simulate(async |net| {
+        let (_, [a, slow, leaver]) = start(&net, |builder| builder).await;
+        subscribe(&slow, "orders", secs(3));
+        subscribe(&leaver, "orders", ms(0));
+        let topic = a.topic::<u32>("orders");
+        let (outcome, ()) = tokio::join!(confirm(&topic), async {
+            sleep(secs(1)).await;
+            leaver.close().await.unwrap();
+        });
+        assert_success(outcome);
+        assert_success(confirm(&topic).await);
+    });
+}
+
+#[test]
 fn joiner_that_departs_is_listed_for_a_multicast_that_waited_during_its_join() {
     simulate(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
