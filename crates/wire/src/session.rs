@@ -27,6 +27,14 @@ pub struct SessionId {
     pub resets: u64,
 }
 
+impl SessionId {
+    /// Returns the id of the session that follows a reset of this one.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self { resets: self.resets.saturating_add(1), ..self }
+    }
+}
+
 /// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionFrame {

@@ -118,6 +118,8 @@ pub struct Routes {
     config: RoutesConfig,
     /// One session with each member that has this layer, including this member.
     sessions: VecMap<Uuid, Session>,
+    /// The peers whose first frame has overtaken the event of their view.
+    early_peers: Vec<Uuid>,
     interest: OwnInterest,
     /// The subscribes that wait for confirmations, oldest first.
     subscribes: VecDeque<PendingSubscribe>,
@@ -180,13 +182,18 @@ impl Routes {
         let id = SessionId { view: view.id.id, resets: 0 };
         for &peer in view.members.iter().filter(|peer| has_direct_routes(**peer)) {
             let change = view.peer(peer);
-            let is_current = self.sessions.get(&peer).is_some_and(|session| {
-                session.id >= id || change == PeerChange::Continuing || peer == cx.local()
-            });
-            if !is_current {
-                self.open_session(peer, id, change == PeerChange::Reunited, cx);
-            }
+            let is_reunited = change == PeerChange::Reunited;
+            let next = match self.sessions.get(&peer).map(|session| session.id) {
+                None => id,
+                Some(_) if change == PeerChange::Continuing || peer == cx.local() => continue,
+                Some(current) if current < id => id,
+                // The session has started without knowing of the separation.
+                Some(current) if is_reunited && self.early_peers.contains(&peer) => current.next(),
+                Some(_) => continue,
+            };
+            self.open_session(peer, next, is_reunited, cx);
         }
+        self.early_peers.retain(|peer| !view.contains(*peer) && self.sessions.contains_key(peer));
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);
     }
@@ -249,6 +256,7 @@ impl Protocol for Routes {
         self.refuse_subscribes(cx);
         self.close_chunk();
         self.sessions.clear();
+        self.early_peers.clear();
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {

@@ -62,8 +62,8 @@ impl Routes {
             let Some(view) = view.filter(|_| has_direct_routes(peer)) else {
                 return cx.drop_from_peer(DropReason::NotAMember, Some(peer));
             };
-            let is_reunited = !view.from_same_view(cx.local(), peer);
-            self.open_session(peer, SessionId { view: view.id.id, resets: 0 }, is_reunited, cx);
+            self.open_session(peer, SessionId { view: view.id.id, resets: 0 }, false, cx);
+            self.early_peers.push(peer);
         }
         let Some(session) = self.sessions.get_mut(&peer) else { return };
         match frame.session.cmp(&session.id) {
@@ -86,8 +86,7 @@ impl Routes {
             cx.drop_from_peer(DropReason::Malformed, Some(peer));
         }
         self.deliver(peer, arrivals, cx);
-        let next = SessionId { resets: frame.session.resets.saturating_add(1), ..frame.session };
-        self.open_session(peer, next, false, cx);
+        self.open_session(peer, frame.session.next(), false, cx);
     }
 
     /// Applies the next frame of the session. Returns `None` if it is malformed.
