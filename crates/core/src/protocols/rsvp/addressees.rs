@@ -91,6 +91,12 @@ impl Addressees {
         self.status_mut(member).filter(|status| status.is_awaited())
     }
 
+    pub(super) fn await_again_if_left(&mut self, member: Uuid) {
+        if let Some(status @ Status::Left) = self.status_mut(member) {
+            *status = Status::Silent;
+        }
+    }
+
     /// Gives the status `new` to the selected members that have no final status yet.
     pub(super) fn settle(&mut self, new: Status, is_selected: impl Fn(Uuid) -> bool) {
         for (member, status) in self.members.iter().zip(&mut self.statuses) {

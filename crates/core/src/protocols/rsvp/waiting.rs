@@ -187,7 +187,7 @@ impl Rsvp {
                 }
                 self.counters.acks_ignored += u64::from(from == first);
             }
-            AckEntry::Failure { id: Some(id), .. } if self.is_awaited(by, id) => {
+            AckEntry::Failure { id: Some(id), .. } if self.accepts_failure(by, id) => {
                 self.acknowledged(by, id, AckResult::Failed, cx);
             }
             AckEntry::Failure { route, multicast, .. } => {
@@ -203,8 +203,12 @@ impl Rsvp {
         }
     }
 
-    fn is_awaited(&mut self, member: Uuid, id: u64) -> bool {
-        self.syncs.get_mut(&id).is_some_and(|sync| sync.addressees.awaited_mut(member).is_some())
+    /// Returns whether the send `id` takes the failure of its message at `member` as its own. It also does so
+    /// if a merge has ended its wait for that member.
+    fn accepts_failure(&mut self, member: Uuid, id: u64) -> bool {
+        let Some(sync) = self.syncs.get_mut(&id) else { return false };
+        sync.addressees.await_again_if_left(member);
+        sync.addressees.awaited_mut(member).is_some()
     }
 
     /// Handles the response of `by` to the send `id`.

@@ -87,3 +87,10 @@ fn oracles_reject_a_hidden_failure_and_an_invented_one() {
     }
     assert!(oracles::check(&history).iter().any(|why| why.contains("which is not reported")));
 }
+
+#[test]
+fn failure_that_is_reported_just_after_a_merge_is_that_of_its_own_message() {
+    for seed in [27_010_857, 27_011_349] {
+        assert_eq!(oracles::check(&scenario::run(seed)), [""; 0], "seed {seed}");
+    }
+}
