@@ -20,7 +20,7 @@
 //!     let channel = Channel::builder(Config::in_process()).voters(1).join("shop").await?;
 //!
 //!     let changed = channel.topic::<String>("changed");
-//!     let mut changes = changed.subscribe();
+//!     let mut changes = changed.subscribe().await;
 //!
 //!     let prices = channel.map::<String, u64>("prices");
 //!     prices.put("tea".into(), 3).await?;

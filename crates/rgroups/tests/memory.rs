@@ -6,6 +6,7 @@ mod common;
 
 use bytes::Bytes;
 use common::{Kind, TIMEOUT, cluster, cluster_with, config};
+use futures_util::future::join_all;
 use rgroups::codec::Raw;
 use rgroups::rpc::CallOptions;
 use rgroups::{AckOptions, Channel, Message, block_on};
@@ -80,7 +81,7 @@ fn kept_by_the_application() {
     const COUNT: usize = 60_000;
     let members = small_cluster();
     let topic = |index: usize| members[index].ch.topic::<Bytes>("t").with_codec::<Raw>();
-    let mut subscription = topic(1).subscribe();
+    let mut subscription = block_on(topic(1).subscribe());
     let publisher = topic(0);
     let publishing = std::thread::spawn(move || {
         for _ in 0..COUNT {
@@ -105,7 +106,7 @@ fn kept_by_the_application() {
 fn unread_by_many_subscriptions() {
     let members = small_cluster();
     let topic = |index: usize| members[index].ch.topic::<u32>("t");
-    let mut subscriptions = Vec::from_iter((0..500).map(|_| topic(1).subscribe()));
+    let mut subscriptions = block_on(join_all((0..500).map(|_| topic(1).subscribe())));
     let before = LIVE_BYTES.load(Relaxed);
     for number in 0..1_500 {
         block_on(topic(0).publish(&number)).expect("published");
@@ -151,7 +152,9 @@ fn between_topic_messages() {
             .expect("valid");
         let members = cluster(&config, 2);
         let sender = &members[0].ch;
-        let _unread = members[1].ch.topic::<u8>("quiet").subscribe();
+        let _unread = block_on(members[1].ch.topic::<u8>("quiet").subscribe());
+        let mut busy = block_on(members[1].ch.topic::<Bytes>("busy").with_codec::<Raw>().subscribe());
+        std::thread::spawn(move || while block_on(busy.next()).is_some() {});
         // Let buffers and windows reach their working size.
         block_on(interleave(sender, async || {}));
         let before = LIVE_BYTES.load(Relaxed);

@@ -56,7 +56,8 @@ bitflags! {
         /// Protocol traffic that never waits for capacity in a send window. The sending protocol
         /// bounds its volume.
         const CONTROL = 128;
-        /// The multicast is a route frame, and goes only to the members that want its route.
+        /// The message travels in the sessions of ROUTES. A multicast goes only to the members that want
+        /// its route.
         const DIRECT = 256;
     }
 }

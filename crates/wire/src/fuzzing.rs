@@ -170,10 +170,12 @@ pub fn session_payload(data: &[u8]) {
     if let Some(credits) = read_credits(data) {
         assert_eq!(write_credits(credits), data, "credits do not round-trip");
     }
+    let mut rest = Bytes::copy_from_slice(data);
     let mut chunk = alloc::vec::Vec::new();
-    let result = read_chunk(data.to_vec().into(), |message| write_message(&message, &mut chunk));
+    while let Some(Entry::Plain(message) | Entry::Encoded(message)) = read_chunk(&mut rest) {
+        write_message(&message, &mut chunk);
+    }
     assert!(data.starts_with(&chunk), "messages do not round-trip");
-    assert_eq!(result.is_some(), chunk.len() == data.len());
 }
 
 /// Runs every protocol payload decoder on the same bytes.

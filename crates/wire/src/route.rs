@@ -21,6 +21,7 @@ use bytes::Bytes;
 use core::borrow::Borrow;
 use core::fmt;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// The first bytes of a route frame. No UTF-8 text starts with them. The last one is the version.
 pub const MAGIC: [u8; 4] = [0xf5, b'R', b'G', 1];
@@ -44,6 +45,9 @@ pub enum RouteKind {
     Fork = 3,
     /// The body is a [`RouteControl`].
     Control = 4,
+    /// All topics whose names start with this name, which is empty or ends with `/`. No message has such
+    /// a route.
+    Prefix = 5,
 }
 
 impl RouteKind {
@@ -51,7 +55,7 @@ impl RouteKind {
     #[must_use]
     #[inline]
     pub fn of(key: &[u8]) -> Option<Self> {
-        let all = [Self::Raw, Self::Topic, Self::Method, Self::Fork, Self::Control];
+        let all = [Self::Raw, Self::Topic, Self::Method, Self::Fork, Self::Control, Self::Prefix];
         all.get(usize::from(*key.first()?)).copied()
     }
 }
@@ -94,11 +98,40 @@ impl Route {
         self.0.first() == Some(&(kind as u8))
     }
 
+    /// Returns whether the readers of this route get the messages of `route`.
+    #[must_use]
+    pub fn covers(&self, route: &Route) -> bool {
+        self == route || prefixes(route.key()).any(|prefix| prefix.key()[..] == *self.key())
+    }
+
     /// Returns the name, which may come from the network.
     #[must_use]
     pub fn name(&self) -> String {
         String::from_utf8_lossy(self.0.get(2..).unwrap_or_default()).into_owned()
     }
+}
+
+/// A [prefix](RouteKind::Prefix) of a topic's name.
+#[derive(Clone, Copy, Debug)]
+pub struct Prefix<'a>(&'a [u8]);
+
+impl Prefix<'_> {
+    /// Returns the [key](Route::key) of its route.
+    #[must_use]
+    pub fn key(self) -> SmallVec<[u8; 64]> {
+        let mut key = SmallVec::from_slice(&[RouteKind::Prefix as u8, self.0.len() as u8]);
+        key.extend_from_slice(self.0);
+        key
+    }
+}
+
+/// Returns the prefixes that cover the route with this key, longest first. Only a topic has any.
+pub fn prefixes(key: &[u8]) -> impl Iterator<Item = Prefix<'_>> {
+    let name = key.get(2..).filter(|_| RouteKind::of(key) == Some(RouteKind::Topic));
+    name.into_iter().flat_map(|name| {
+        let ends = (0..=name.len()).rev().filter(|end| *end == 0 || name[end - 1] == b'/');
+        ends.map(|end| Prefix(&name[..end]))
+    })
 }
 
 impl From<Vec<u8>> for Route {
@@ -124,6 +157,7 @@ impl fmt::Display for Route {
         let kind = match RouteKind::of(&self.0) {
             Some(RouteKind::Raw) => return f.write_str("raw messages"),
             Some(RouteKind::Topic) => "topic",
+            Some(RouteKind::Prefix) => "the topics with the prefix",
             Some(RouteKind::Method) => "method",
             Some(RouteKind::Fork) => "fork channel",
             Some(RouteKind::Control) | None => "route",
@@ -171,6 +205,12 @@ impl<'a> RouteFrame<'a> {
             (headers, body) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         }
         Some(Self { route, echo: flags & NO_ECHO == 0, headers, body })
+    }
+
+    /// Returns the name of the route, which should be UTF-8.
+    #[must_use]
+    pub fn name(&self) -> &'a [u8] {
+        self.route.get(2..).unwrap_or_default()
     }
 
     /// Appends the frame to `out`. Bytes that are appended afterwards extend its body.

@@ -4,6 +4,7 @@
 //! Each frame is a reliable unicast with a [`SessionFrame`] in its envelope. Its [`FrameKind`] determines
 //! the payload. Integers in payloads are big-endian.
 
+use crate::route::RouteFrame;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
@@ -64,14 +65,12 @@ pub enum FrameKind {
     /// [Hashes](read_hashes) of routes that the sender no longer wants.
     Unsubscribe,
     /// Consecutive [messages](read_chunk) of one route.
-    Chunk {
-        /// The route.
-        #[serde(with = "postcard::fixint::be")]
-        route: RouteHash,
-    },
-    /// The next part of a message that is too large for a chunk.
+    Chunk(Label),
+    /// The next part of a [message](Entry) that is too large for a chunk.
     Slice {
-        /// The route.
+        /// The same in all slices of the message.
+        label: Label,
+        /// The route. It has at most one incomplete message.
         #[serde(with = "postcard::fixint::be")]
         route: RouteHash,
         /// Whether the message is complete with this frame.
@@ -84,6 +83,65 @@ pub enum FrameKind {
         /// The number of frames that the sender has received in the session.
         received: u64,
     },
+    /// [Hashes](read_hashes) of the windows that are full. It replaces the previous such frame.
+    Blocked,
+    /// The incomplete message of a route has expired, and gets no further slice. It has no payload.
+    Abandon {
+        /// The route.
+        #[serde(with = "postcard::fixint::be")]
+        route: RouteHash,
+    },
+}
+
+/// The [window](Label::window) of messages that need no credit.
+pub const NO_WINDOW: RouteHash = 0;
+
+/// What the messages of a frame have in common.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Label {
+    /// The hash under which the receiver returns their credit, or [`NO_WINDOW`].
+    #[serde(with = "postcard::fixint::be")]
+    pub window: RouteHash,
+    /// To whom they were sent.
+    pub scope: Scope,
+}
+
+/// The members to which direct messages were sent. The order of variants is the wire format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Scope {
+    /// Only the receiver.
+    #[default]
+    Unicast,
+    /// The subscribers among some members.
+    Subset,
+    /// All subscribers.
+    Subscribers {
+        /// The *position* of the first message. A publisher numbers the messages of all its topics with one
+        /// counter, which starts at 1.
+        position: u64,
+    },
+}
+
+/// One message of a chunk, or of a sequence of slices.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// The payload of a message without flags and headers, which is a [route frame](RouteFrame).
+    Plain(Bytes),
+    /// Any other message: its type id, and its encoding without addresses.
+    Encoded(Bytes),
+}
+
+impl Entry {
+    /// Classifies `bytes`. Returns `None` if they start like a route frame, and are not one.
+    #[must_use]
+    #[inline]
+    pub fn read(bytes: Bytes) -> Option<Self> {
+        if !RouteFrame::has_magic(&bytes) {
+            return Some(Self::Encoded(bytes));
+        }
+        RouteFrame::read(&bytes)?;
+        Some(Self::Plain(bytes))
+    }
 }
 
 /// Encodes hashes.
@@ -126,14 +184,13 @@ pub fn write_message(message: &[u8], chunk: &mut Vec<u8>) {
     chunk.extend_from_slice(message);
 }
 
-/// Passes the messages of a chunk to `receive`. Each is a [route frame](crate::route::RouteFrame) that
-/// follows its length in 2 bytes. Returns `None` at the first one that is not.
+/// Removes the first message from `chunk`, in which each follows its length in 2 bytes. Returns `None` if
+/// it is malformed.
 #[inline]
-pub fn read_chunk(mut chunk: Bytes, mut receive: impl FnMut(Bytes)) -> Option<()> {
-    while !chunk.is_empty() {
-        let length = usize::from(chunk.try_get_u16().ok()?);
-        crate::route::RouteFrame::read(chunk.get(..length)?)?;
-        receive(chunk.split_to(length));
+pub fn read_chunk(chunk: &mut Bytes) -> Option<Entry> {
+    let length = usize::from(chunk.try_get_u16().ok()?);
+    if length > chunk.len() {
+        return None;
     }
-    Some(())
+    Entry::read(chunk.split_to(length))
 }

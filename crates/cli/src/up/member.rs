@@ -128,7 +128,7 @@ async fn participate(
     let mut slow_bulk_reads = Pace::new(SLOW_BULK_READ_INTERVAL);
     let payload = "x".repeat(LOAD.0);
     let (ticks, bulk) = (ch.topic::<u64>(TICKS_TOPIC), ch.topic::<String>(BULK_TOPIC));
-    let (mut tick_items, mut bulk_items) = (ticks.subscribe(), bulk.subscribe());
+    let (mut tick_items, mut bulk_items) = (ticks.subscribe().await, bulk.subscribe().await);
     let Some(mut roles) = store_roles(ch) else { return };
     let mut reported_role = "";
     loop {

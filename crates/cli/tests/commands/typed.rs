@@ -234,7 +234,7 @@ fn status_names_the_slowest_subscriber_among_many_topics() {
     let _idle: Vec<_> =
         (0..1000).map(|i| c.topic::<()>(&format!("{i:0200}")).subscribe()).collect();
     let topic = c.topic::<Order>("orders");
-    let _unread = topic.subscribe();
+    let _unread = block_on(topic.subscribe());
     block_on(topic.publish(&Order { item: "x".repeat(5_000), quantity: 1 })).unwrap();
     consume(&mut orders);
 
@@ -255,7 +255,7 @@ fn status_lists_the_subscribers_that_have_many_other_topics() {
     let b = join("B");
     let _unread = [69, 2_999].map(|number| {
         let topic = b.topic::<()>(&name(number));
-        let subscription = topic.subscribe();
+        let subscription = block_on(topic.subscribe());
         block_on(topic.publish(&())).unwrap();
         subscription
     });

@@ -26,7 +26,7 @@ pub use tier::Tier;
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::datagram::DatagramConfig;
 use crate::protocols::failure::{FdAll3Config, FdAllConfig};
-use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::gms::GmsConfig;
 use crate::protocols::observer::{self, Observer};
 use crate::protocols::reliable::Nakack2Config;
@@ -98,16 +98,7 @@ impl StackPlan {
     /// order: above membership, flow control, total order and fragmentation.
     #[must_use]
     pub fn insert_above_delivery(mut self, config: impl Into<ProtocolConfig>) -> Self {
-        let lower = [
-            Facility::Membership,
-            Facility::MulticastCredits,
-            Facility::UnicastCredits,
-            Facility::TotalOrder,
-            Facility::Fragmentation,
-        ];
-        let is_lower =
-            |p: &ProtocolConfig| p.build().spec().provides.iter().any(|f| lower.contains(f));
-        let at = self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1);
+        let at = self.end_of_delivery();
         self.protocols.insert(at, config.into());
         self
     }
@@ -123,18 +114,49 @@ impl StackPlan {
         self.insert_below(unicast, config)
     }
 
-    /// Inserts ROUTES above fragmentation and total order, with the credit of MFC. Does nothing if the plan
-    /// has it already.
+    /// Returns the index after the last protocol for membership, flow control, total order or fragmentation.
+    fn end_of_delivery(&self) -> usize {
+        let lower = [
+            Facility::Membership,
+            Facility::MulticastCredits,
+            Facility::UnicastCredits,
+            Facility::TotalOrder,
+            Facility::Fragmentation,
+        ];
+        let is_lower =
+            |p: &ProtocolConfig| p.build().spec().provides.iter().any(|f| lower.contains(f));
+        self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1)
+    }
+
+    /// Inserts ROUTES, with the credit and the `slow_member` policies of flow control. It lies directly below
+    /// RSVP if that sees whole messages, and otherwise on top. Does nothing if the plan has it already, or has
+    /// no membership or reliable unicast.
     #[must_use]
-    pub fn with_routes(self) -> Self {
-        if self.config::<RoutesConfig>().is_some() {
+    pub fn with_routes(mut self) -> Self {
+        let provides = |facility| {
+            self.protocols.iter().any(|p| p.build().spec().provides.contains(&facility))
+        };
+        if self.config::<RoutesConfig>().is_some()
+            || !provides(Facility::Membership)
+            || !provides(Facility::ReliableUnicast)
+        {
             return self;
         }
-        let mut config = RoutesConfig::default();
-        if let Some(mfc) = self.config::<MfcConfig>() {
-            config.max_credits = mfc.max_credits;
-        }
-        self.insert_above_delivery(config)
+        let config = RoutesConfig::of(self.config::<MfcConfig>(), self.config::<UfcConfig>());
+        let rsvp = self.position("RSVP").filter(|at| *at >= self.end_of_delivery());
+        self.protocols.insert(rsvp.unwrap_or(self.protocols.len()), config.into());
+        self
+    }
+
+    /// Returns whether direct topics keep all guarantees that this stack gives to multicasts, apart from the
+    /// agreement on a crashed sender's last messages.
+    #[must_use]
+    pub fn suits_direct_topics(&self) -> bool {
+        let is_synchronous = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)
+            || self.config::<SequencerConfig>().is_some();
+        self.config::<RoutesConfig>().is_some()
+            && !is_synchronous
+            && !self.is_below("RSVP", "ROUTES")
     }
 
     /// Returns the name of the protocol that sends heartbeats, or FD_ALL3 if the plan has none.

@@ -233,6 +233,23 @@ pub enum FlushEvent {
 /// Synchronous sends and their acknowledgements.
 #[derive(Clone, Debug)]
 pub enum AckEvent {
+    /// Down, to ROUTES, repeatedly during a flush or a leave: asks the addressees of direct messages to
+    /// confirm their arrival now.
+    ConfirmDirect,
+    /// Up, from ROUTES to RSVP: messages of a direct topic have been admitted.
+    Addressed(alloc::boxed::Box<crate::protocols::routes::Addressed>),
+    /// Up, from ROUTES to RSVP: the session with a member was replaced. Neither the direct messages that it
+    /// has not acknowledged nor their acknowledgements need arrive.
+    SessionReset {
+        /// The member.
+        peer: Uuid,
+        /// The number of the view that has ended a separation from it, if that is the cause.
+        reunited_in: Option<u64>,
+        /// Whether it may lack messages of direct topics.
+        has_lost_messages: bool,
+    },
+    /// Up, from ROUTES to RSVP: this member may lack direct messages, although no separation has caused that.
+    MissedDirect,
     /// Down, from the admission layer, repeatedly before a leave: asks the given member (`None`:
     /// every member) to confirm the messages sent to it before the first such event.
     Confirm(Option<Uuid>),

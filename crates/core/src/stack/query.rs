@@ -16,6 +16,7 @@ use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
 use crate::wire::envelope::LastOrdered;
 use crate::wire::route::Route;
+use crate::wire::session::RouteHash;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -162,8 +163,22 @@ pub enum Query<'a> {
     /// The cost in bytes of the messages that wait in the admission layer although their sends have
     /// completed.
     AcceptedBytes(&'a Reply<u64>),
-    /// The cost in bytes of the messages that the direct route can send without waiting (ROUTES).
-    DirectCapacity(Route, &'a Reply<u64>),
+    /// What a direct route can send to one member, or else to its subscribers, without waiting (ROUTES).
+    DirectCapacity(Route, Option<Uuid>, &'a Reply<DirectCapacity>),
+    /// The members that keep the waiting messages of such a route from being admitted (ROUTES).
+    DirectBlockers(Route, Option<Uuid>, &'a Reply<DirectBlockers>),
+    /// The members that are known to want a topic (ROUTES).
+    Subscribers(Route, &'a Reply<Vec<Uuid>>),
+    /// The members that have reported a full window at this member, each with the window (ROUTES).
+    BlockedPublishers(&'a Reply<Vec<(Uuid, RouteHash)>>),
+    /// The position of the next message of a direct topic. It is `None` while an accepted one with a lower
+    /// serial number than this waits for a window (ROUTES).
+    DirectPosition(u64, &'a Reply<Option<u64>>),
+    /// Whether all addressees have confirmed the arrival of the messages below this position (ROUTES).
+    DirectArrived(u64, &'a Reply<bool>),
+    /// The members that have not confirmed all that they were sent on the direct topic with this hash
+    /// (RSVP).
+    UnconfirmedAddressees(RouteHash, &'a Reply<Vec<Uuid>>),
     /// The cost in bytes of the direct messages that wait although their sends have completed (ROUTES).
     DirectBacklog(&'a Reply<u64>),
     /// The bytes of accepted direct messages whose arrival is not confirmed, and the members that delay
@@ -292,6 +307,24 @@ pub enum StreamPosition {
         /// The connection.
         conn_id: i16,
     },
+}
+
+/// The reply to [`Query::DirectCapacity`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DirectCapacity {
+    /// The cost of the messages that fit, in bytes.
+    pub bytes: u64,
+    /// The addressee with the least room, if there is any.
+    pub limited_by: Option<Uuid>,
+}
+
+/// The reply to [`Query::DirectBlockers`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DirectBlockers {
+    /// The members that have no room for the next message.
+    pub members: Vec<Uuid>,
+    /// Those of them at which the unconsumed messages of other routes may be the cause.
+    pub by_other_routes: Vec<Uuid>,
 }
 
 /// Messages that are not sent yet, or confirmations that are not received yet. A member waits for

@@ -4,7 +4,7 @@
 //! supports. The UUID has version 8 and variant `0b10`, and ends in a fixed 16-bit tag and 24
 //! capability bits. JGroups generates version 4 UUIDs, which never equal a tagged one.
 //!
-//! The capability bits from 1024 up hold the stack [signature](super::signature).
+//! The capability bits 10 to 21 hold the stack [signature](super::signature).
 //!
 //! All other bits are random. Members are ordered by the most significant half first, so the tag
 //! does not bias elections.
@@ -153,6 +153,15 @@ pub fn excludes_slow_members(m: Uuid) -> bool {
     capabilities(m) & EXCLUDES_SLOW_MEMBERS != 0
 }
 
+/// The member runs the requests of each caller in order, whatever their methods.
+pub const SERVES_IN_ORDER: u32 = 1 << 22;
+
+/// Returns whether `m` needs all requests of a caller in the order in which they were sent.
+#[must_use]
+pub fn serves_in_order(m: Uuid) -> bool {
+    capabilities(m) & SERVES_IN_ORDER != 0
+}
+
 /// The process is an observer: it queries the group and never joins it.
 pub const OBSERVER: u32 = 1 << 23;
 
@@ -196,6 +205,7 @@ mod tests {
         assert!(has_store(vector(128)));
         assert!(is_store_replica(vector(256)));
         assert!(excludes_slow_members(vector(512)));
+        assert!(serves_in_order(vector(1 << 22)));
         assert_eq!(observer(0), Uuid::new(0x7fff_ffff_ffff_8fff, 0x8000_0052_4780_0000));
     }
 

@@ -4,8 +4,9 @@
 use crate::types::send::SyncRequest;
 use crate::types::token::{Receipt, SendToken};
 use crate::wire::header::{CorrelatorKind, GmsHeader, GmsKind, NakAckHeader};
+use crate::wire::session::RouteHash;
 use crate::wire::{Header, ProtId};
-use crate::{Uuid, wire};
+use crate::{Time, Uuid, wire};
 use alloc::boxed::Box;
 use derive_more::{Deref, DerefMut};
 
@@ -28,7 +29,11 @@ pub struct Message {
     /// Going down: the number that the admission layer gives to each application message, counting
     /// up in send order. It identifies earlier messages that are still queued; see
     /// [`crate::stack::queued`]. Fragments and clones share it; 0 for messages of protocols.
+    ///
+    /// Going up: the [position](wire::session::Scope::Subscribers) of a direct message, or 0.
     pub serial: u64,
+    /// Going down, from the correlator to ROUTES: the RPC that a direct message belongs to.
+    pub call: Option<Box<DirectCall>>,
     /// Going up: the position in total order.
     pub ordered: Option<Box<Ordered>>,
     /// Going down: how the transport schedules the message on a congested path.
@@ -36,6 +41,31 @@ pub struct Message {
     /// Going up: a lower layer has dropped the message, and this one only keeps its position. It has
     /// no content, and layers should pass it on unchanged.
     pub is_tombstone: bool,
+}
+
+/// What ROUTES must know about a message of an RPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectCall {
+    /// The hash of the method's route.
+    pub method: RouteHash,
+    /// The purpose of the message.
+    pub role: CallRole,
+}
+
+/// The purpose of a message in an RPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallRole {
+    /// A request that gets no reply.
+    OneWay,
+    /// A request whose caller waits.
+    Request,
+    /// It follows its request, and needs no credit.
+    Cancellation,
+    /// It needs no credit, and is discarded if it is unsent when it expires.
+    Reply {
+        /// The caller's deadline, if it has one.
+        expires: Option<Time>,
+    },
 }
 
 /// How the transport schedules a message on a congested path.
@@ -76,6 +106,12 @@ pub struct Ordered {
 }
 
 impl Message {
+    /// Returns the [position](wire::session::Scope::Subscribers) of a received direct message.
+    #[must_use]
+    pub fn direct_position(&self) -> Option<u64> {
+        Some(self.serial).filter(|position| *position > 0 && self.hints.contains(wire::Hints::DIRECT))
+    }
+
     /// Returns the member that assigned the sequence number of this multicast from `src`, and that
     /// sequence number. For an ordered message that member is the sequencer. Returns `None` if the
     /// message has no multicast sequence number.
@@ -91,7 +127,7 @@ impl Message {
 impl Clone for Message {
     fn clone(&self) -> Self {
         let Self { serial, priority, is_tombstone, .. } = *self;
-        Self { serial, priority, is_tombstone, ..self.wire.clone().into() }
+        Self { serial, call: self.call.clone(), priority, is_tombstone, ..self.wire.clone().into() }
     }
 }
 

@@ -33,9 +33,9 @@ pub struct MessageRun {
     pub account: Account,
     /// The run's position in total order.
     pub order: Order,
-    /// Going down: the [`Message::serial`] of all messages of the run.
+    /// Going down: the [`Message::serial`] of all messages of the run. Going up: that of the first.
     pub serial: u64,
-    /// Going down: whether the messages have the hint [`DIRECT`](wire::Hints::DIRECT).
+    /// Whether the messages have the hint [`DIRECT`](wire::Hints::DIRECT).
     pub is_direct: bool,
 }
 
@@ -183,6 +183,25 @@ impl MessageRun {
         Some((sender_seqno, sender_seqno.wrapping_add(self.payloads.len() as i64 - 1)))
     }
 
+    /// Returns the [position](Message::direct_position) of the first message of a received run.
+    #[must_use]
+    pub fn direct_position(&self) -> Option<u64> {
+        Some(self.serial).filter(|position| *position > 0 && self.is_direct)
+    }
+
+    /// Advances the numbers of a received run past `count` messages, which the caller removes.
+    pub fn skip_numbers(&mut self, count: usize) {
+        if let Some((_, first)) = &mut self.numbers {
+            *first = first.wrapping_add(count as i64);
+        }
+        if let Order::By { sender_seqno, .. } = &mut self.order {
+            *sender_seqno = sender_seqno.wrapping_add(count as i64);
+        }
+        if let Some(position) = self.direct_position() {
+            self.serial = position.wrapping_add(count as u64);
+        }
+    }
+
     /// Returns the total cost in bytes, where each message costs at least `min_cost`.
     #[must_use]
     pub fn cost(&self, min_cost: u64) -> u64 {
@@ -224,12 +243,7 @@ impl MessageRun {
                 return None;
             }
             let part = MessageRun { payloads: rest.by_ref().take(count).collect(), ..self };
-            if let Some((_, first)) = &mut self.numbers {
-                *first = first.wrapping_add(count as i64);
-            }
-            if let Order::By { sender_seqno, .. } = &mut self.order {
-                *sender_seqno = sender_seqno.wrapping_add(count as i64);
-            }
+            self.skip_numbers(count);
             Some(part)
         })
     }
@@ -264,8 +278,12 @@ impl MessageRun {
     pub fn into_batch(self) -> Batch {
         let mut batch = Batch::new(self.src, self.is_multicast(), false);
         let src = wire::Address::Uuid(self.src);
-        let messages = self.into_messages().map(|mut m| {
+        let position = self.direct_position();
+        let messages = self.into_messages().enumerate().map(|(index, mut m)| {
             m.src = Some(src.clone());
+            if let Some(first) = position {
+                m.serial = first.wrapping_add(index as u64);
+            }
             m
         });
         batch.replace(messages.collect());

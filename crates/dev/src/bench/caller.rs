@@ -60,7 +60,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
     let mut instructions = instructions();
     let members = await_members(a.nodes, &ch, &mut events).await?;
     let topic = ch.topic::<String>("calls");
-    let mut subscription = topic.subscribe();
+    let mut subscription = topic.subscribe().await;
     send_report(&Report::Ready { at: None });
     while let Some(instruction) = instructions.recv().await {
         let Instruction::LatencyRound(calls) = instruction else { continue };

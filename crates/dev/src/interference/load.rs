@@ -76,17 +76,17 @@ impl Load {
         let subscribe = |name: &str| channel.topic::<Bytes>(name).subscribe();
         match self {
             Self::ReadSmall => {
-                tasks.spawn(read(subscribe(SMALL_TOPIC)));
+                tasks.spawn(read(subscribe(SMALL_TOPIC).await));
             }
             Self::ReadSteady => {
-                tasks.spawn(read(subscribe("steady")));
+                tasks.spawn(read(subscribe("steady").await));
             }
             Self::PublishSteady => {
                 let period = Duration::from_millis(10);
                 tasks.spawn(publish_every(period, channel, "steady".into(), Progress::default()));
             }
             Self::ReadBulk => {
-                tasks.spawn(read(subscribe("bulk")));
+                tasks.spawn(read(subscribe("bulk").await));
             }
             Self::PublishBulk => {
                 tasks.spawn(publish(channel, "bulk", varied_sizes(), progress));
@@ -103,8 +103,11 @@ impl Load {
                 }
             }
             Self::SubscribeWithoutReading => {
-                let subscriptions = (0..STUCK_TOPICS).map(|n| subscribe(&format!("stuck/{n}")));
-                tasks.spawn(keep(subscriptions.collect()));
+                let mut subscriptions = Vec::new();
+                for n in 0..STUCK_TOPICS {
+                    subscriptions.push(subscribe(&format!("stuck/{n}")).await);
+                }
+                tasks.spawn(keep(subscriptions));
             }
             Self::PublishToStuck => {
                 let period = Duration::from_millis(250);
@@ -115,13 +118,13 @@ impl Load {
             }
             Self::SubscribeToIdleTopics => {
                 for n in 0..100_000 {
-                    tasks.spawn(read(subscribe(&format!("idle/{n}"))));
+                    tasks.spawn(read(subscribe(&format!("idle/{n}")).await));
                     progress.advance();
                 }
             }
             Self::ReadBurst => {
                 for _ in 0..10_000 {
-                    tasks.spawn(read(subscribe("burst").with_overflow(Overflow::DropOldest(256))));
+                    tasks.spawn(read(subscribe("burst").await.with_overflow(Overflow::DropOldest(256))));
                 }
             }
             Self::PublishBurst => {

@@ -43,7 +43,7 @@ async fn start(
         }
         Bug::IgnoresGaps => {
             let shop = Shop::join(builder).await?;
-            let mut invalidations = shop.invalidations.subscribe();
+            let mut invalidations = shop.invalidations.subscribe().await;
             let reader = shop.clone();
             tokio::spawn(async move {
                 while let Some(item) = invalidations.next().await {

@@ -9,6 +9,7 @@ use crate::diag::Diagnostics;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
+use crate::types::carriers::{Carrier, Carriers};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
@@ -141,9 +142,7 @@ impl Prepared {
         }
         let (channel, joined) = self.start()?;
         joined.await.map_err(|_| ConnectError::Closed)??;
-        if channel.shared().routes.topic_count() > 0 {
-            channel.shared().await_interest(None).await.map_err(|_| ConnectError::Closed)?;
-        }
+        channel.shared().await_interest(None).await.map_err(|_| ConnectError::Closed)?;
         for extension in &extensions {
             if let Some(readiness) = extension.readiness(channel.shared()) {
                 readiness.await?;
@@ -166,6 +165,8 @@ pub struct ChannelBuilder {
     extensions: Vec<Arc<dyn Extension>>,
     metadata: std::collections::BTreeMap<String, String>,
     pub(crate) is_administrative: bool,
+    pub(crate) serves_in_order: bool,
+    pub(crate) carriers: Carriers,
     driver: Driver,
     discard_own: bool,
     decoders: &'static [Decoder],
@@ -184,6 +185,8 @@ impl ChannelBuilder {
             extensions: Vec::new(),
             metadata: std::collections::BTreeMap::new(),
             is_administrative: false,
+            serves_in_order: false,
+            carriers: Carriers::default(),
             driver: Driver::default(),
             discard_own: false,
             decoders: &[],
@@ -520,10 +523,14 @@ impl ChannelBuilder {
                 (Clock::system(), tasks, random_words()?, net_plan)
             }
         };
+        let mut plan = self.config.plan().clone().with_routes();
         let [msb, lsb, seed] = random;
         let local = match kind {
             NodeKind::Member => {
-                let mut bits = self.config.plan().capabilities();
+                let mut bits = plan.capabilities();
+                if self.serves_in_order {
+                    bits |= capabilities::SERVES_IN_ORDER;
+                }
                 if self.is_administrative {
                     bits |= capabilities::ADMINISTRATIVE;
                 }
@@ -531,7 +538,6 @@ impl ChannelBuilder {
             }
             NodeKind::Observer => capabilities::observer(lsb),
         };
-        let mut plan = self.config.plan().clone();
         for (key, value) in self.metadata {
             let inserted = plan.metadata.insert(&key, &value);
             inserted.map_err(|reason| ConnectError::Metadata { key, reason })?;
@@ -578,7 +584,7 @@ impl ChannelBuilder {
             routes: Routes::default(),
             reported_incidents: crate::types::cursor::ReportedIncidents::default(),
             size_limits: SizeLimits::new(node.stack(), self.config.plan(), cluster),
-            inbox_limits: InboxLimits::new(self.config.plan(), self.inbound_limit),
+            inbox_limits: InboxLimits::new(&plan, self.inbound_limit),
             stuck_reader_timeout: self.stuck_reader_timeout,
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),
@@ -594,6 +600,10 @@ impl ChannelBuilder {
             services: crate::driver::Services::default(),
             has_fork: self.config.plan().find("FORK").is_some(),
             has_direct_routes: routes.is_some(),
+            carriers: Carriers {
+                default: if plan.suits_direct_topics() { Carrier::Direct } else { Carrier::Broadcast },
+                ..self.carriers
+            },
             has_jgroups_member: false.into(),
             lacks_quorum: false.into(),
             tasks,

@@ -10,18 +10,22 @@ use rgroups_core::node::{QueueId, send_cost};
 use rgroups_core::stack::size::framed_payload_len;
 use rgroups_core::types::send;
 use rgroups_core::wire::route::{RAW, Route};
-use rgroups_core::wire::{self, Flags};
+use rgroups_core::wire::{self, Flags, Hints};
 use rgroups_core::{Command, OpResult, Time};
 
 /// Returns the send queue of a message and its cost in bytes. `QueueId::Free` is the queue of
-/// messages that bypass flow control.
+/// messages that bypass MFC and UFC.
 pub(super) fn charge_of(message: &wire::Message) -> Charge {
     let queue = match dest_of(message) {
-        _ if message.has(Flags::NO_FC) => QueueId::Free,
+        _ if message.has(Flags::NO_FC) || is_direct(message) => QueueId::Free,
         None => QueueId::Multicast,
         Some(to) => QueueId::Unicast(to.0),
     };
     (queue, send_cost(message.length()))
+}
+
+pub(super) fn is_direct(message: &wire::Message) -> bool {
+    message.hints.contains(Hints::DIRECT)
 }
 
 pub(super) fn dest_of(message: &wire::Message) -> Option<Address> {
@@ -93,6 +97,15 @@ impl Channel {
             && shared.commands.attempt_plain(route, payload)
     }
 
+    /// Like [`Channel::send_plain`], for a direct topic.
+    #[inline]
+    pub(crate) fn send_direct(&self, route: &Route, frame: &mut Bytes) -> bool {
+        let shared = self.shared();
+        frame.len() <= shared.size_limits.of(QueueId::Free)
+            && shared.check_quorum().is_ok()
+            && shared.commands.attempt_direct(route, None, frame, Effort::Send).is_ok()
+    }
+
     /// Validates and converts a message of the application.
     pub(crate) fn prepare(&self, message: Message) -> Result<wire::Message, SendError> {
         if !message.headers().is_empty() {
@@ -130,7 +143,8 @@ impl Channel {
         let is_one_way = !message.has(Flags::RSVP)
             && framed_payload_len(&message) <= self.shared().size_limits.of(queue);
         let mut effort = Effort::Send;
-        let mut skips_gate = queue == QueueId::Free;
+        let is_direct = is_direct(&message);
+        let mut skips_gate = queue == QueueId::Free && !is_direct;
         loop {
             if is_one_way {
                 match commands.attempt(charge, message, route, effort) {
@@ -142,14 +156,7 @@ impl Channel {
             // The operation waits in its send queue, so that later sends cannot overtake it.
             let op = commands.next_op();
             let dest = dest_of(&message).map(|to| to.0);
-            let path = Path {
-                route: route.clone(),
-                dest,
-                others: Vec::new(),
-                cost,
-                is_one_way,
-                skips_gate,
-            };
+            let path = Path { is_one_way, skips_gate, is_direct, ..Path::new(route.clone(), dest, cost) };
             let send = send::SendRequest { op: Some(op), deadline, ..message.clone().into() };
             let wait = self.shared().routes.blocked_sends.begin(op);
             let result =

@@ -320,7 +320,12 @@ impl Channel {
         let subset: Option<Vec<_>> = sync.to.map(|to| to.into_iter().map(|a| a.0).collect());
         let dest = dest_of(&message).map(|to| to.0);
         let receivers = if dest.is_some() { Some(dest.as_slice()) } else { subset.as_deref() };
-        let path = Path::awaited(route.clone(), receivers, cost, queue == QueueId::Free);
+        let path = if super::send::is_direct(&message) {
+            Some(Path { is_direct: true, ..Path::new(route.clone(), None, cost) })
+        } else {
+            let path = Path::awaited(route.clone(), receivers, cost);
+            path.map(|path| Path { skips_gate: queue == QueueId::Free, ..path })
+        };
         let op = commands.next_op();
         let send = send::SendRequest {
             op: Some(op),

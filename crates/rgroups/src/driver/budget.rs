@@ -5,6 +5,7 @@ use crate::Address;
 use crate::driver::shared::Shared;
 use crate::log::log;
 use rgroups_core::node::Node;
+use rgroups_core::types::capabilities::has_direct_routes;
 
 /// The memory that the application allows for buffered incoming messages.
 #[derive(Debug)]
@@ -21,7 +22,11 @@ impl Budget {
     /// Logs a warning when the total credit of the other members starts to exceed the budget.
     pub(super) fn check(&mut self, shared: &Shared, node: &Node) {
         let others = accounts(node).filter(|a| Address(a.peer) != shared.local);
-        let total_credit: u64 = others.map(|a| a.max).sum();
+        let members = node.stack().group().members().iter();
+        let sessions = members.filter(|m| **m != shared.local.0 && has_direct_routes(**m)).count() as u64;
+        // A session has a pool, and a reserve of the same size.
+        let direct_credit = shared.inbox_limits.direct_credit.saturating_mul(2 * sessions);
+        let total_credit = others.fold(direct_credit, |total, account| total.saturating_add(account.max));
         let exceeds = total_credit > self.bytes;
         if exceeds && !self.exceeded {
             log!(warn, shared, code = "RG0414";

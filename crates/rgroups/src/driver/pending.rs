@@ -48,6 +48,10 @@ impl Pending {
         self.open.contains_key(&op)
     }
 
+    pub(super) fn get(&self, op: OpId) -> Option<&Open> {
+        self.open.get(&op)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&OpId, &Open)> {
         self.open.iter()
     }

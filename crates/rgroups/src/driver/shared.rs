@@ -130,6 +130,7 @@ pub(crate) struct Shared {
     pub(crate) has_fork: bool,
     /// Whether the stack has ROUTES, and so announces this member's topics.
     pub(crate) has_direct_routes: bool,
+    pub(crate) carriers: crate::types::carriers::Carriers,
     /// Whether the view contains a JGroups member.
     pub(crate) has_jgroups_member: AtomicBool,
     /// Whether sends are refused, because they require a quorum and the store has none.

@@ -150,7 +150,7 @@ mod tests {
             net.allow_panics();
             let [a, b] = net.hosts(["a", "b"]);
             let receiver = a.builder().join("test").await.unwrap();
-            let mut subscription = receiver.topic::<u8>("t").subscribe();
+            let mut subscription = receiver.topic::<u8>("t").subscribe().await;
             let sender = b.builder().join("test").await.unwrap();
             a.spawn(async move {
                 while subscription.next().await.is_some() {

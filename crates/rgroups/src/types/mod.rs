@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub mod codes;
 pub(crate) mod config_report;
+pub(crate) mod carriers;
 pub(crate) mod cursor;
 pub(crate) mod diagnose;
 pub(crate) mod error;

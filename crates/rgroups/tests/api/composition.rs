@@ -6,6 +6,7 @@ use crate::simulated::{
     until, voter,
 };
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use rgroups::codec::{Codec, CodecError};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError};
 use rgroups::topic::{Gap, Item};
@@ -44,8 +45,8 @@ async fn whole_service_runs_on_one_channel(kind: Kind) {
     }
     until(|| members.iter().all(|member| size(member) == 3)).await;
     let subscriptions =
-        |name| Vec::from_iter(members.iter().map(|m| m.topic::<i64>(name).subscribe()));
-    let (created, expired) = (subscriptions("created"), subscriptions("expired"));
+        |name| join_all(members.iter().map(move |m| m.topic::<i64>(name).subscribe()));
+    let (created, expired) = (subscriptions("created").await, subscriptions("expired").await);
     let leadership = members[1].election("cron").campaign().await.expect("elected");
 
     for member in &members {
@@ -221,7 +222,7 @@ fn codec_is_replaceable_for_rpcs_topics_and_maps() {
         assert_eq!(raw.unwrap().into_first().unwrap().1, "42");
 
         let topic = b.topic::<Vec<u8>>("t");
-        let (mut cbor, mut json) = (topic.subscribe(), topic.with_codec::<Json>().subscribe());
+        let (mut cbor, mut json) = (topic.subscribe().await, topic.with_codec::<Json>().subscribe().await);
         a.topic("t").with_codec::<Json>().publish(&[1, 2]).await.unwrap();
         assert_eq!(json.next().await.unwrap().into_message().unwrap().value, [1, 2]);
         assert!(matches!(cbor.next().await, Some(Item::Gap(Gap::Decode { .. }))));
@@ -321,7 +322,7 @@ async fn cancelled_operations_lose_no_message_and_leak_no_lock() {
     let builder = service(Channel::builder(config(Kind::InProcess))).voters(1);
     let (a, mut events) = builder.clone().connect("test").await.unwrap();
     let b = join(builder).await;
-    let (lock, mut subscription) = (b.lock("l"), a.topic::<u32>("t").subscribe());
+    let (lock, mut subscription) = (b.lock("l"), a.topic::<u32>("t").subscribe().await);
     let yields = async |times| {
         for _ in 0..times {
             yield_now().await;

@@ -100,7 +100,7 @@ fn busy_job_stops_with_its_lease_and_before_the_next_leader() {
     for cost in [ms(1), ms(100)] {
         simulate(async |net| {
             let ([host_a, host_b, host_c], [a, _b, c]) = start(&net, voter).await;
-            let mut backlog = Some(c.topic::<()>("jobs").subscribe());
+            let mut backlog = Some(c.topic::<()>("jobs").subscribe().await);
             for _ in 0..8000 {
                 a.topic::<()>("jobs").publish(&()).await.unwrap();
             }

@@ -4,6 +4,7 @@ use crate::common::{self, Kind, Member, await_view, cluster, join};
 use crate::security::{eventually, exchange, testdata};
 use crate::warnings;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use rgroups::security::{AuthPeer, Authenticator, auth_protocol};
 use rgroups::testing::TestNet;
 use rgroups::topic::Item;
@@ -213,7 +214,7 @@ fn encrypted_groups_survive_loss_merges_and_crashes() {
             channels.remove(coordinator).kill();
             settle(&channels, 3).await;
             let mut subscriptions =
-                Vec::from_iter(channels.iter().map(|c| c.topic::<u8>("last").subscribe()));
+                join_all(channels.iter().map(|c| c.topic::<u8>("last").subscribe())).await;
             for channel in &channels {
                 channel.topic::<u8>("last").publish(&1).await.unwrap();
             }

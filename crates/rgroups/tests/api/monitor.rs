@@ -99,7 +99,7 @@ fn reference_lists_every_metric() {
         let (_hosts, [a, _b]) = start(&net, |builder| voter(builder).data_dir("store")).await;
         let monitor = a.monitor();
         let _ = a.call_bytes(a.address(), "method", "", CallOptions::default()).await;
-        let _subscription = a.topic::<u8>("topic").subscribe();
+        let _subscription = a.topic::<u8>("topic").subscribe().await;
         let exported: BTreeSet<_> =
             monitor.gather().await.iter().map(|f| f.name().to_owned()).collect();
         let page = include_str!("../../../../docs/reference/metrics.md").lines();

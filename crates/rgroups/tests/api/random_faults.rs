@@ -194,7 +194,7 @@ impl App {
     }
 
     async fn subscribe(self, channel: Channel) {
-        let mut subscription = channel.topic::<i64>("t").subscribe();
+        let mut subscription = channel.topic::<i64>("t").subscribe().await;
         let mut last = BTreeMap::<Address, i64>::new();
         while let Some(item) = subscription.next().await {
             match item {

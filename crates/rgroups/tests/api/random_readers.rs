@@ -80,9 +80,9 @@ async fn read(mut subscription: Subscription<Value>, publishers: usize, mut rng:
 }
 
 /// Spawns the task of a member, which returns the longest wait of its publisher.
-fn spawn_task(channel: &Channel, plan: Plan, rng: &mut Rng) -> tokio::task::JoinHandle<Duration> {
+fn spawn_task(channel: &Channel, subscription: Subscription<Value>, plan: Plan, rng: &mut Rng) -> tokio::task::JoinHandle<Duration> {
     let topic = channel.topic::<Value>("t").echo(false);
-    let reading = read(topic.subscribe(), size(channel) - 1, Rng::new(rng.next_u64()));
+    let reading = read(subscription, size(channel) - 1, Rng::new(rng.next_u64()));
     let publishing = publish(topic, plan.pause_probability, Rng::new(rng.next_u64()));
     let mut first = reading.map(|()| Duration::ZERO).boxed();
     let mut second = publishing.boxed();
@@ -121,7 +121,9 @@ async fn run(net: TestNet, seed: u64) -> Duration {
         polls_publisher_first: rng.chance(0.7),
     };
     println!("{count} members, {plan:?}");
-    let tasks = join_all(members.iter().map(|member| spawn_task(member, plan, &mut rng)));
+    let subscriptions = join_all(members.iter().map(|member| member.topic("t").subscribe())).await;
+    let readers = members.iter().zip(subscriptions);
+    let tasks = join_all(readers.map(|(member, items)| spawn_task(member, items, plan, &mut rng)));
     let waits = timeout(secs(3_600), tasks).await.expect("all messages arrive");
     net.check_at_rest().await;
     waits.into_iter().map(Result::unwrap).max().expect("a member")

@@ -206,7 +206,7 @@ fn all_streams_end_on_close_or_crash() {
             let ([_, host], [_a, b]) = start(&net, voter).await;
             let (map, topic) = (b.map::<u8, u8>("m"), b.topic::<u8>("t"));
             let replica = map.replica().await.unwrap();
-            let (changes, messages) = (replica.changes(), topic.subscribe());
+            let (changes, messages) = (replica.changes(), topic.subscribe().await);
             let (leaders, statuses) =
                 (b.election("e").leaders().unwrap(), b.store_statuses().unwrap());
             let watching =
@@ -221,7 +221,7 @@ fn all_streams_end_on_close_or_crash() {
             }
             assert_eq!(watching.await, (1, 1, 1));
             assert_eq!((changes.count().await, messages.count().await), (1, 1), "unread items");
-            assert_eq!((replica.changes().count().await, topic.subscribe().count().await), (0, 0));
+            assert_eq!((replica.changes().count().await, topic.subscribe().await.count().await), (0, 0));
             assert_eq!(failure(map.put(1, 2).await), CoordinationErrorKind::Closed);
             assert!(topic.publish(&2).await.is_err());
         });

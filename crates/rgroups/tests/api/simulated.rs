@@ -6,6 +6,7 @@ use rgroups::testing::{Host, TestNet};
 use rgroups::{
     Availability, Channel, ChannelBuilder, CoordinationError, CoordinationErrorKind, MapEvent,
 };
+use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -24,6 +25,36 @@ pub(crate) const fn ms(n: u64) -> Duration {
 /// Returns the number in the environment variable `name`, or `default` if it is not set.
 pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+thread_local! {
+    static BROADCASTS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Like [`simulate`], once with direct topics and once with broadcast ones. The latter applies to the members
+/// that are started by [`join`], or from [`with_carrier`].
+pub(crate) fn simulate_topics(test: impl AsyncFn(TestNet)) {
+    for broadcasts in [false, true] {
+        println!("topics: {}", if broadcasts { "broadcast" } else { "direct" });
+        BROADCASTS.set(broadcasts);
+        simulate(&test);
+    }
+    BROADCASTS.set(false);
+}
+
+/// Returns whether [`simulate_topics`] is in its run with broadcast topics.
+pub(crate) fn broadcasts() -> bool {
+    BROADCASTS.get()
+}
+
+pub(crate) fn with_carrier(builder: ChannelBuilder) -> ChannelBuilder {
+    if broadcasts() { builder.broadcast("") } else { builder }
+}
+
+/// Awaits the futures concurrently.
+pub(crate) async fn each<F: Future, const N: usize>(futures: [F; N]) -> [F::Output; N] {
+    let mut outputs = futures_util::future::join_all(futures).await.into_iter();
+    std::array::from_fn(|_| outputs.next().expect("one output per future"))
 }
 
 /// Runs `test` on a new network. Panics if it has not finished after 15 virtual minutes.
@@ -70,7 +101,7 @@ pub(crate) fn voter(builder: ChannelBuilder) -> ChannelBuilder {
 }
 
 pub(crate) async fn join(builder: ChannelBuilder) -> Channel {
-    builder.join("test").await.expect("joins")
+    with_carrier(builder).join("test").await.expect("joins")
 }
 
 /// Starts the members A, B, C and so on, each on its own host, and waits for the full view.

@@ -1,6 +1,6 @@
 //! Typed topics: delivery, ordering and backpressure.
 
-use crate::simulated::{begin, join, ms, secs, simulate, size, start, until};
+use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, start, until};
 use crate::warnings;
 use futures_util::{SinkExt, StreamExt, stream};
 use rgroups::rpc::Method;
@@ -48,13 +48,13 @@ async fn start_with<const N: usize>(net: &TestNet, config: &Config) -> [Channel;
 
 #[test]
 fn topics_are_separate_from_each_other_and_from_raw_messages() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         let (b, mut events) = net.host("B").builder().connect("test").await.unwrap();
         a.topic("words").publish(&"too early").await.unwrap();
         sleep(secs(1)).await;
-        let mut words = [(); 2].map(|()| b.topic::<String>("words").subscribe());
-        let mut numbers = b.topic::<u32>("numbers").subscribe();
+        let mut words = each([(); 2].map(|()| b.topic::<String>("words").subscribe())).await;
+        let mut numbers = b.topic::<u32>("numbers").subscribe().await;
         a.topic("numbers").publish(&7).await.unwrap();
         a.topic("words").publish(&"seven").await.unwrap();
         a.send(Message::multicast("raw")).await.unwrap();
@@ -78,12 +78,12 @@ fn publisher_chooses_whether_it_receives_its_own_messages() {
     let total_order = Config::udp().with_total_order().unwrap();
     // The setting for raw messages does not apply to topics.
     for (config, discard) in [(Config::udp(), false), (Config::udp(), true), (total_order, true)] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let builder =
                 |name| net.host(name).builder_with(config.clone()).discard_own_messages(discard);
             let (a, b) = (join(builder("A")).await, join(builder("B")).await);
             let topic = b.topic::<u32>("t");
-            let (mut own, mut other) = (topic.subscribe(), a.topic::<u32>("t").subscribe());
+            let (mut own, mut other) = (topic.subscribe().await, a.topic::<u32>("t").subscribe().await);
             topic.clone().echo(false).publish(&1).await.unwrap();
             topic.publish(&2).await.unwrap();
             assert_eq!([next(&mut other).await, next(&mut other).await], [1, 2]);
@@ -95,9 +95,9 @@ fn publisher_chooses_whether_it_receives_its_own_messages() {
 
 #[test]
 fn message_of_another_type_is_a_gap_and_the_subscription_continues() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        let mut numbers = b.topic::<u64>("t").subscribe();
+        let mut numbers = b.topic::<u64>("t").subscribe().await;
         a.topic("t").publish(&-1).await.unwrap();
         a.topic("t").publish(&100).await.unwrap();
         let Some(Item::Gap(gap)) = numbers.next().await else { panic!("not a gap") };
@@ -112,10 +112,10 @@ fn message_of_another_type_is_a_gap_and_the_subscription_continues() {
 
 #[test]
 fn topic_is_a_sink_and_subscription_is_a_stream() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
         let received =
-            b.topic::<Padded>("t").subscribe().map(|m| m.into_message().unwrap().value.0);
+            b.topic::<Padded>("t").subscribe().await.map(|m| m.into_message().unwrap().value.0);
         let mut topic = a.topic::<Padded>("t");
         let mut items = stream::iter(0..BEYOND_CREDIT).map(|n| Ok((n, "x".repeat(50_000))));
         let sending = begin(topic.send_all(&mut items)).await;
@@ -128,10 +128,10 @@ fn topic_is_a_sink_and_subscription_is_a_stream() {
 #[test]
 fn members_without_a_subscription_apply_no_backpressure() {
     const PING: Method<(), ()> = Method::new("ping");
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) =
             start(&net, |builder| builder.serve(PING, |_, ()| async { Ok(()) })).await;
-        let _unread = b.topic::<Padded>("other").subscribe();
+        let _unread = b.topic::<Padded>("other").subscribe().await;
         let (c, events) = net
             .host("C")
             .builder()
@@ -157,12 +157,12 @@ fn stalled_subscription_blocks_the_publisher_and_is_logged_by_its_member() {
         (Config::from_plan(StackPlan::udp_new()), 700, 50_000),
         (Config::from_plan(StackPlan::udp_new()), 7_000, 0),
     ] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let name = format!("subscriber of {count} messages");
             let a = join(net.host("publisher").builder_with(config.clone())).await;
-            let b = join(net.host(&name).builder_with(config)).await;
+            let b = join(net.host(&name).builder_with(config.clone())).await;
             let (stalled, mut active) =
-                (b.topic::<Padded>("t").subscribe(), b.topic("t").subscribe());
+                (b.topic::<Padded>("t").subscribe().await, b.topic("t").subscribe().await);
             let receiving = tokio::spawn(async move { receive(&mut active, count, len).await });
             let publishing = tokio::spawn(publish(a.topic("t"), count, len));
             sleep(secs(10)).await;
@@ -183,10 +183,10 @@ fn stalled_subscription_blocks_the_publisher_and_is_logged_by_its_member() {
 #[test]
 fn subscription_with_a_small_backlog_is_not_logged_as_stalled() {
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         let b = join(net.host("occasional reader").builder()).await;
-        let _unread = ["small", "large"].map(|name| b.topic::<Padded>(name).subscribe());
+        let _unread = each(["small", "large"].map(|name| b.topic::<Padded>(name).subscribe())).await;
         publish(a.topic("small"), 2, 50_000).await;
         sleep(secs(10)).await;
         // Warnings are recorded in order, so one about the small backlog would be the first.
@@ -199,7 +199,7 @@ fn subscription_with_a_small_backlog_is_not_logged_as_stalled() {
 #[test]
 fn unread_events_are_logged_by_their_member() {
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         let (_b, events) = net.host("idle reader").builder().connect("test").await.unwrap();
         let sending = tokio::spawn(async move {
@@ -222,11 +222,11 @@ fn small_and_fragmented_messages_arrive_in_order_on_every_stack() {
         Config::from_plan(StackPlan::udp_new()),
         Config::udp().with_total_order().unwrap(),
     ] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b, _without_subscription] = start_with(&net, &config).await;
             net.set_loss(0.01);
             for (count, len) in [(300, 1), (12, 1_000_000)] {
-                let (mut at_a, mut at_b) = (a.topic("t").subscribe(), b.topic("t").subscribe());
+                let (mut at_a, mut at_b) = (a.topic("t").subscribe().await, b.topic("t").subscribe().await);
                 tokio::join!(
                     publish(b.topic("t"), count, len),
                     receive(&mut at_a, count, len),
@@ -239,10 +239,10 @@ fn small_and_fragmented_messages_arrive_in_order_on_every_stack() {
 
 #[test]
 fn total_order_applies_across_publishers() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let members: [_; 3] = start_with(&net, &Config::udp().with_total_order().unwrap()).await;
         net.set_latency(ms(1), ms(10));
-        let subscriptions = members.each_ref().map(|m| m.topic::<u32>("t").subscribe());
+        let subscriptions = each(members.each_ref().map(|m| m.topic::<u32>("t").subscribe())).await;
         for n in 0..90 {
             members[n as usize % 3].topic("t").publish(&n).await.unwrap();
         }
@@ -265,7 +265,7 @@ fn total_order_applies_across_publishers() {
 fn state_transfer_neither_drops_nor_repeats_topic_messages() {
     const COUNT: usize = 500;
     for protocol in ["STATE_TRANSFER", "STATE"] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let config = Config::udp().with_state_protocol(protocol).unwrap();
             let builder = |name| net.host(name).builder_with(config.clone());
             let (a, mut events) = builder("A").connect("test").await.unwrap();
@@ -278,7 +278,7 @@ fn state_transfer_neither_drops_nor_repeats_topic_messages() {
                 }
             });
             let (b, _events) = builder("B").connect("test").await.unwrap();
-            let mut subscription = b.topic::<usize>("t").subscribe();
+            let mut subscription = b.topic::<usize>("t").subscribe().await;
             net.set_loss(0.05);
             let topic = a.topic("t");
             tokio::spawn(async move {
@@ -300,11 +300,11 @@ fn state_transfer_neither_drops_nor_repeats_topic_messages() {
 
 #[test]
 fn subscription_with_an_overlong_name_ends_at_once() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
-        let mut longest = a.topic::<u64>(&"t".repeat(255)).subscribe();
+        let mut longest = a.topic::<u64>(&"t".repeat(255)).subscribe().await;
         assert!(is_silent(&mut longest).await);
-        let mut overlong = a.topic::<u64>(&"t".repeat(256)).subscribe();
+        let mut overlong = a.topic::<u64>(&"t".repeat(256)).subscribe().await;
         assert!(matches!(timeout(secs(5), overlong.next()).await, Ok(None)));
     });
 }

@@ -36,7 +36,7 @@ fn trace_id_crosses_a_call_and_a_topic() {
         assert_eq!(traced.await.unwrap(), expected);
         assert_ne!(a.call(b.address(), TRACE_ID, &()).await.unwrap(), expected);
 
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         let topic = a.topic::<u8>("t").with_headers(Headers::new().with("tenant", "acme"));
         async { topic.publish(&1).await.unwrap() }.instrument(request).await;
         let message = subscription.next().await.unwrap().into_message().unwrap();

@@ -95,7 +95,7 @@ impl Checker {
 
 async fn use_all_services(checker: Checker, channel: Channel) {
     let (mut ticks, reader) =
-        (channel.topic::<(u64, String)>("ticks").subscribe(), checker.clone());
+        (channel.topic::<(u64, String)>("ticks").subscribe().await, checker.clone());
     tokio::spawn(async move {
         let mut last = BTreeMap::new();
         while let Some(item) = ticks.next().await {

@@ -110,6 +110,8 @@ pub enum FlushStep {
     TargetReached(ConsumptionStatus),
     /// Like `AwaitTarget`, but the multicasts only have to be queued for the application.
     AwaitDelivery(StreamSeqnos),
+    /// Like `RequestSeqnos`, but the reply does not wait for direct messages that have no addressees yet.
+    RequestSentSeqnos,
 }
 
 /// A sequence number in the multicast stream of each listed sender, taken in one view.

@@ -12,15 +12,26 @@ pub(crate) fn extension(kind: FrameKind) -> Extension {
 
 #[test]
 fn every_kind_of_frame_matches_its_vector() {
-    let vectors: [(FrameKind, &[u8]); 8] = [
+    let label = |window, scope| Label { window, scope };
+    let unicast = label(NO_WINDOW, Scope::Unicast);
+    let vectors: [(FrameKind, &[u8]); 11] = [
         (FrameKind::Open { has_lost_messages: true }, &[0, 1]),
         (FrameKind::Snapshot { is_last: true }, &[1, 1]),
         (FrameKind::Subscribe, &[2]),
         (FrameKind::Unsubscribe, &[3]),
-        (FrameKind::Chunk { route: ROUTE }, &[4, 1, 2, 3, 4, 5, 6, 7, 8]),
-        (FrameKind::Slice { route: ROUTE, is_last: false }, &[5, 1, 2, 3, 4, 5, 6, 7, 8, 0]),
+        (
+            FrameKind::Chunk(label(ROUTE, Scope::Subscribers { position: 129 })),
+            &[4, 1, 2, 3, 4, 5, 6, 7, 8, 2, 0x81, 1],
+        ),
+        (FrameKind::Chunk(label(ROUTE, Scope::Subset)), &[4, 1, 2, 3, 4, 5, 6, 7, 8, 1]),
+        (
+            FrameKind::Slice { label: unicast, route: ROUTE, is_last: true },
+            &[5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 1],
+        ),
         (FrameKind::Ping, &[6]),
         (FrameKind::Report { received: 129 }, &[7, 0x81, 1]),
+        (FrameKind::Blocked, &[8]),
+        (FrameKind::Abandon { route: ROUTE }, &[9, 1, 2, 3, 4, 5, 6, 7, 8]),
     ];
     for (kind, fields) in vectors {
         let contents = [&[1, 0x31, 7, 1, 0xac, 2], fields].concat();
@@ -46,11 +57,10 @@ fn payloads_match_their_vectors() {
     assert_eq!(chunk, [&[0, 9], &message[..], &[0, 9], message].concat());
     for len in 0..=chunk.len() {
         rgroups_wire::fuzzing::session_payload(&chunk[..len]);
-        let mut count = 0;
-        let result = read_chunk(chunk[..len].to_vec().into(), |read| {
-            assert_eq!(read, message[..]);
-            count += 1;
-        });
-        assert_eq!((count, result.is_some()), (len / 11, len % 11 == 0));
+        let mut rest = bytes::Bytes::copy_from_slice(&chunk[..len]);
+        let entries: Vec<_> = std::iter::from_fn(|| read_chunk(&mut rest)).collect();
+        assert_eq!(entries, vec![Entry::Plain(message[..].into()); len / 11]);
     }
+    assert_eq!(Entry::read(message[..6].into()), None);
+    assert_eq!(Entry::read(b"\x00\x00"[..].into()), Some(Entry::Encoded(b"\x00\x00"[..].into())));
 }

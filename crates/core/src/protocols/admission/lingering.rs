@@ -96,6 +96,9 @@ impl Admission {
             cx.notify_app(AppEvent::Undelivered { by: wait.outstanding.by });
             return self.leave(cx);
         }
+        if self.has_sent_direct && !all_sent {
+            cx.raise(Dir::Down, AckEvent::ConfirmDirect);
+        }
         if all_sent {
             wait.confirming = true;
             // This member may have become the sequencer since the close.

@@ -194,16 +194,21 @@ impl Admission {
             cx.arm(TimerKey(op.0), at);
         }
         if msg.hints.contains(Hints::DIRECT) {
-            // ROUTES has a queue for each route.
             msg.hints.set(Hints::DONT_BLOCK, send.try_only);
-            msg.serial = self.next_serial();
-            self.has_sent_direct = true;
+            self.number_direct(&mut msg);
             return cx.send_down(msg);
         }
         if msg.sync.is_none() {
             self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
         self.pass_or_queue(msg, send.try_only, cx);
+    }
+
+    /// Prepares a direct message. It never waits here, because ROUTES has a queue for each route.
+    fn number_direct(&mut self, msg: &mut Message) {
+        msg.serial = self.next_serial();
+        self.has_sent_direct |= !msg.hints.contains(Hints::AWAITED);
+        msg.hints -= Hints::AWAITED;
     }
 
     /// Passes the message down if there is capacity and its queue is empty; otherwise queues or
@@ -299,12 +304,8 @@ impl Admission {
         if let Some(refusal) = too_large(&send.message, cx) {
             return Some(refusal);
         }
-        if send.message.hints.contains(Hints::DIRECT) {
-            if !has_routes(cx) {
-                return Some(SendRefusal::NoService(routes::SERVICE));
-            }
-            // RSVP does not know the addressees of a direct message.
-            return send.sync.is_some().then_some(SendRefusal::NoRsvp);
+        if send.message.hints.contains(Hints::DIRECT) && !has_routes(cx) {
+            return Some(SendRefusal::NoService(routes::SERVICE));
         }
         let no_rsvp =
             send.sync.is_some() && cx.ask_below(|reply| Query::SyncDefaults(reply)).is_none();
@@ -663,6 +664,10 @@ impl Protocol for Admission {
     /// Queues the messages of a service above with those of the application, so that both keep
     /// their order. Control traffic is never queued.
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
+        if msg.hints.contains(Hints::DIRECT) {
+            self.number_direct(msg);
+            return Flow::Pass;
+        }
         if !msg.hints.contains(Hints::AWAITED) {
             self.unconfirmed_destinations.insert(msg.dest.as_ref().and_then(Address::uuid));
         }

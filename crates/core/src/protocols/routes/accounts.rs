@@ -47,6 +47,17 @@ impl Accounts {
         }
     }
 
+    /// Adds an empty credit for each route with unconsumed messages, which shows that its readers progress.
+    pub(super) fn note_progress(&mut self) {
+        for route in self.ids.keys() {
+            self.credits.entry(*route).or_default();
+        }
+    }
+
+    pub(super) fn has_credit(&self) -> bool {
+        !self.credits.is_empty()
+    }
+
     /// Removes and returns the credit of one route.
     pub(super) fn take_credit(&mut self) -> Option<(RouteHash, u64)> {
         let (route, bytes) = self.credits.pop_first()?;

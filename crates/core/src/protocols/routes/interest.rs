@@ -1,12 +1,15 @@
 //! The *interest* of a member: the routes that it wants to receive. Each member owns its table, and the
 //! others keep a copy.
 
+use super::target::Target;
 use crate::Time;
 use crate::wire::session::{RouteHash, write_hashes};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use core::time::Duration;
 
+/// The entry of a member that has any prefix. It spares publishers the lookups of prefixes at all others.
+pub(super) const HAS_PREFIXES: RouteHash = 3;
 /// How long an entry outlasts its last subscription, so that a quick succession of them costs nothing.
 const LINGER: Duration = Duration::from_secs(1);
 /// The least time between two announcements.
@@ -134,42 +137,74 @@ impl OwnInterest {
     }
 }
 
+/// The known entries of a peer.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    hashes: BTreeSet<RouteHash>,
+    /// Whether `hashes` contains [`HAS_PREFIXES`].
+    has_prefixes: bool,
+}
+
+impl Entries {
+    /// Returns the most specific entry that matches `topic`.
+    #[inline]
+    fn entry_for(&self, topic: &Target) -> Option<RouteHash> {
+        if self.hashes.contains(&topic.route) {
+            return Some(topic.route);
+        }
+        if !self.has_prefixes {
+            return None;
+        }
+        topic.prefixes.iter().copied().find(|prefix| self.hashes.contains(prefix))
+    }
+}
+
 /// The copy of a peer's table.
 #[derive(Debug)]
 pub(super) enum PeerInterest {
     /// Its snapshot has not ended, so it may want any route.
-    Incomplete(BTreeSet<RouteHash>),
-    Complete(BTreeSet<RouteHash>),
+    Incomplete(Entries),
+    Complete(Entries),
     /// Its table has exceeded [`MAX_PEER_ENTRIES`].
     Everything,
 }
 
 impl Default for PeerInterest {
     fn default() -> Self {
-        Self::Incomplete(BTreeSet::new())
+        Self::Incomplete(Entries::default())
     }
 }
 
 impl PeerInterest {
+    /// Returns the entry because of which the peer gets the messages of a topic, if it does.
     #[inline]
-    pub(super) fn wants(&self, route: RouteHash) -> bool {
+    pub(super) fn entry_for(&self, topic: &Target) -> Option<RouteHash> {
         match self {
-            Self::Complete(routes) => routes.contains(&route),
-            Self::Incomplete(_) | Self::Everything => true,
+            Self::Complete(routes) if !topic.is_opaque() => routes.entry_for(topic),
+            _ => Some(topic.route),
+        }
+    }
+
+    /// Returns whether the peer has declared that it wants a topic.
+    pub(super) fn has_declared(&self, topic: &Target) -> bool {
+        match self {
+            Self::Incomplete(routes) | Self::Complete(routes) => routes.entry_for(topic).is_some(),
+            Self::Everything => true,
         }
     }
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Incomplete(routes) | Self::Complete(routes) => routes.len(),
+            Self::Incomplete(routes) | Self::Complete(routes) => routes.hashes.len(),
             Self::Everything => 0,
         }
     }
 
     pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>) {
         let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
-        routes.extend(added);
-        if routes.len() > MAX_PEER_ENTRIES {
+        routes.hashes.extend(added);
+        routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
+        if routes.hashes.len() > MAX_PEER_ENTRIES {
             *self = Self::Everything;
         }
     }
@@ -177,8 +212,9 @@ impl PeerInterest {
     pub(super) fn remove(&mut self, removed: impl Iterator<Item = RouteHash>) {
         let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
         for route in removed {
-            routes.remove(&route);
+            routes.hashes.remove(&route);
         }
+        routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
     }
 
     pub(super) fn complete(&mut self) {

@@ -1,14 +1,14 @@
-//! ROUTES: sends the messages of a *direct route* only to the members that want it
-//! (docs/internals/routing.md).
+//! ROUTES: carries direct topics and RPC between rgroups members (docs/internals/routing.md).
 //!
-//! A direct message is a multicast with the hint `DIRECT`, whose payload is a route frame. This layer
-//! turns it into reliable unicasts, and replaces fragmentation and flow control for it. The receivers
-//! pass it up as a multicast without a seqno.
+//! A *direct message* has the hint `DIRECT`. It is a multicast whose payload is the route frame of a topic,
+//! or a unicast of an RPC. This layer turns it into reliable unicasts to the members that want it, and
+//! replaces fragmentation and flow control for it. The receivers pass it up without a seqno.
 //!
 //! - `session` has the state that this member keeps for each peer.
-//! - `interest` and `subscribing` tell the peers which routes this member wants.
-//! - `publishing` admits messages by the `windows`, and the `scheduler` lets their routes take turns.
-//!   It releases frames up to the `queue_limit`.
+//! - `interest` and `subscribing` tell the peers which topics this member wants.
+//! - `publishing` admits messages by their `target` and the `windows`. The others are `waiting`, and
+//!   `stalls` handles the windows that stay full.
+//! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
 //! - `receiving` handles the frames of the peers, and `accounts` returns their credit.
 
 mod accounts;
@@ -18,23 +18,27 @@ mod queue_limit;
 mod receiving;
 mod scheduler;
 mod session;
+mod stalls;
 mod subscribing;
+mod target;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod windows;
 
 pub use windows::RESERVE_PER_ROUTE;
 
+use crate::protocols::flow::{MfcConfig, SlowMember, UfcConfig};
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::stack::query::Outstanding;
 use crate::types::attributes::ByteSize;
-use crate::types::capabilities::has_direct_routes;
+use crate::types::capabilities::{excludes_slow_members, has_direct_routes};
 use crate::types::signature::fnv1a;
-use crate::wire::route::Route;
+use crate::wire::route::{Route, RouteFrame};
 use crate::wire::session::{RouteHash, SessionId};
 use crate::wire::{Hints, ProtId};
 use crate::{
-    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
+    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
     MembershipEvent, Message, MessageRun, Notice, PeerChange, Pool, Protocol, Query, Replied,
     RouteEvent, RunFlow, ServiceId, Spec, TimerKey, Traffic, Uuid, VecMap, ViewChange,
 };
@@ -42,9 +46,12 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 use interest::OwnInterest;
-use publishing::{OpenChunk, WaitingMessages};
+use publishing::OpenChunk;
 use session::Session;
+use smallvec::SmallVec;
 use subscribing::PendingSubscribe;
+use target::Target;
+use waiting::WaitingMessages;
 
 /// The service of the [`Routes`] layer, which only sends notices.
 pub const SERVICE: ServiceId = ServiceId("ROUTES");
@@ -55,8 +62,65 @@ crate::attributes! {
         /// The credit that all routes to one member share, in bytes. A reserve of the same size gives
         /// each route a little more. Default 2 MB.
         max_credits: ByteSize = ByteSize(2_000_000),
+        /// The time for which a member may block a topic without progress before it is excluded, in
+        /// milliseconds. Default unset, which waits.
+        topic_exclusion_timeout: Option<Duration> = None,
+        /// Like `topic_exclusion_timeout`, for RPC requests.
+        call_exclusion_timeout: Option<Duration> = None,
     }
 }
+
+impl RoutesConfig {
+    /// Returns the settings that follow from those of flow control.
+    pub(crate) fn of(mfc: Option<&MfcConfig>, ufc: Option<&UfcConfig>) -> Self {
+        let credits = mfc.map(|c| c.max_credits).or(ufc.map(|c| c.max_credits));
+        let excluding_mfc = mfc.filter(|c| c.slow_member == SlowMember::Exclude);
+        let excluding_ufc = ufc.filter(|c| c.slow_member == SlowMember::Exclude);
+        Self {
+            max_credits: credits.unwrap_or(Self::default().max_credits),
+            topic_exclusion_timeout: excluding_mfc.map(MfcConfig::effective_slow_timeout),
+            call_exclusion_timeout: excluding_ufc.map(UfcConfig::effective_slow_timeout),
+        }
+    }
+
+    fn exclusion_timeout(&self, is_call: bool) -> Option<Duration> {
+        if is_call { self.call_exclusion_timeout } else { self.topic_exclusion_timeout }
+    }
+}
+
+/// The content of [`AckEvent::Addressed`].
+#[derive(Clone, Debug)]
+pub struct Addressed {
+    /// The hash of the topic.
+    pub route: RouteHash,
+    /// The id of the send, if the message is synchronous.
+    pub id: Option<u64>,
+    /// The addressees that want the topic.
+    pub subscribers: SmallVec<[Uuid; 4]>,
+    /// The other addressees, which get a synchronous message because they have not confirmed earlier ones.
+    pub former: Vec<Uuid>,
+}
+
+/// The body of a [`Notice`]: the unsent replies of a method to one caller have exceeded their budget, or
+/// have fallen to half of it. The application should start no such request meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyBacklog {
+    /// The receiver of the replies.
+    pub caller: Uuid,
+    /// The [hash](hash_of) of the method's route.
+    pub method: RouteHash,
+    /// Whether the budget is exceeded.
+    pub is_full: bool,
+}
+
+impl ReplyBacklog {
+    fn notify(self, cx: &mut Cx<'_>) {
+        cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, self)));
+    }
+}
+
+/// The route that all requests to a member share if it [serves them in order](crate::types::capabilities::SERVES_IN_ORDER).
+pub const IN_ORDER: RouteHash = 2;
 
 /// The body of a [`Notice`]: this member may lack direct messages that `from` has published so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,18 +148,22 @@ const HEADER_LEN: usize = 64;
 const SEND: TimerKey = TimerKey(0);
 /// Timer for the reports that no sender is likely to wait for.
 const REPORT: TimerKey = TimerKey(1);
-/// Timer for the [pings](Session::ping_if_overdue), and for the reports of blocked messages.
+/// Timer for the [pings](Session::ping_if_overdue), and for the [stalls].
 const CHECK: TimerKey = TimerKey(2);
 /// Timer for the next change of this member's interest.
 const ANNOUNCE: TimerKey = TimerKey(3);
 /// Timer for the deadline of the oldest subscribe.
 const SUBSCRIBE: TimerKey = TimerKey(4);
 
-const REPORT_DELAY: Duration = Duration::from_millis(25);
+/// The delay of a report that no sender waits for. A shorter one would add a packet to each rare message.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// The delay of a report to a peer that has a full window.
+const BLOCKED_REPORT_DELAY: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the hash of the route with this [key](Route::key).
-fn hash_of(key: &[u8]) -> RouteHash {
+#[must_use]
+pub fn hash_of(key: &[u8]) -> RouteHash {
     fnv1a(key)
 }
 
@@ -116,6 +184,7 @@ fn frame_len(cx: &Cx<'_>) -> usize {
 #[derive(Debug, Default)]
 pub struct Routes {
     config: RoutesConfig,
+    local: Uuid,
     /// One session with each member that has this layer, including this member.
     sessions: VecMap<Uuid, Session>,
     /// The peers whose first frame has overtaken the event of their view.
@@ -127,6 +196,10 @@ pub struct Routes {
     /// Whether a waiting message may fit now.
     may_admit: bool,
     chunk: OpenChunk,
+    /// The position of the last message of a topic.
+    last_position: u64,
+    /// Whether RSVP is above this layer.
+    has_rsvp: bool,
     /// Whether a session has frames that it could not release.
     has_backlog: bool,
     /// The id of the newest [account](accounts).
@@ -142,6 +215,9 @@ struct Counters {
     delivered: u64,
     frames_sent: u64,
     resets: u64,
+    /// The chunks of replies, and the large replies, that were discarded at their deadline.
+    expired_replies: u64,
+    exclusions_requested: u64,
 }
 
 impl Routes {
@@ -160,6 +236,10 @@ impl Routes {
         session.may_lack_messages = is_reunited;
         if let Some(previous) = self.sessions.remove(&peer) {
             self.counters.resets += 1;
+            let is_separated = is_reunited || id.view > previous.id.view;
+            let reunited_in = is_separated.then_some(id.view);
+            let has_lost_messages = previous.may_lack_topics_before(u64::MAX);
+            cx.raise(Dir::Up, AckEvent::SessionReset { peer, reunited_in, has_lost_messages });
             session.succeed(previous);
         }
         self.sessions.insert(peer, session);
@@ -174,8 +254,7 @@ impl Routes {
         self.sessions.retain(|peer, session| {
             let stays = view.contains(*peer) || session.id.view > view.id.id && cx.is_member(*peer);
             if !stays {
-                session.report_late_subscribes(*peer, u64::MAX, cx);
-                cx.watch_unsent(*peer, None);
+                session.end(*peer, cx);
             }
             stays
         });
@@ -207,30 +286,55 @@ impl Routes {
         self.close_chunk();
         self.complete_subscribes(cx);
         let frame_len = frame_len(cx);
-        let mut awaits_report = false;
+        let mut needs_check = false;
         self.has_backlog = false;
         for (peer, session) in &mut self.sessions {
-            self.counters.frames_sent += session.send(*peer, frame_len, cx);
+            let (frames, expired) = session.send(*peer, frame_len, cx);
+            self.counters.frames_sent += frames;
+            self.counters.expired_replies += expired;
             self.has_backlog |= !session.scheduler.is_empty();
-            awaits_report |= session.awaits_report();
+            needs_check |= session.needs_check();
         }
-        if awaits_report {
+        if needs_check {
             cx.arm_if_idle(CHECK, cx.now + CHECK_INTERVAL);
         }
     }
 
     /// Returns the accepted messages that have not arrived, and the members that lack them.
     fn unconfirmed(&self) -> Option<Outstanding> {
-        let mut count = self.waiting.accepted_bytes() + self.chunk.len() as u64;
+        let is_chunk_owed = self.chunk.description().is_some_and(|m| m.class.delays_leave());
+        let mut count = self.waiting.accepted_bytes() + u64::from(is_chunk_owed);
         let mut by = Vec::new();
         for (peer, session) in &self.sessions {
-            let bytes = session.unconfirmed_message_bytes();
+            let bytes = session.owed_bytes();
             count += bytes;
-            if bytes > 0 || self.waiting.is_blocked_by(session) {
+            if bytes > 0 {
                 by.push(*peer);
             }
         }
+        for head in self.waiting.heads() {
+            by.extend(self.blocking_windows(head).iter().map(|(peer, _)| *peer));
+        }
+        by.sort_unstable();
+        by.dedup();
         (count > 0).then_some(Outstanding { count, by })
+    }
+
+    /// Returns whether all addressees have confirmed the messages of topics below `position`.
+    fn has_arrived(&self, position: u64) -> bool {
+        !self.chunk.description().is_some_and(|messages| messages.precedes(position))
+            && !self.sessions.values().any(|session| session.may_lack_topics_before(position))
+    }
+
+    /// Shows the peers that would exclude this member that its readers make progress.
+    #[cold]
+    fn report_progress(&mut self, cx: &mut Cx<'_>) {
+        for (peer, session) in &mut self.sessions {
+            if excludes_slow_members(*peer) && session.peer_blocked_on.is_some() {
+                session.accounts.note_progress();
+                schedule_report(session, cx);
+            }
+        }
     }
 }
 
@@ -238,7 +342,7 @@ impl Protocol for Routes {
     fn spec(&self) -> Spec {
         Spec {
             interests: Interests {
-                down: Traffic::Multicast,
+                down: Traffic::Both,
                 up_with: Some(ProtId::FORK),
                 events: true,
                 consumed: true,
@@ -249,6 +353,11 @@ impl Protocol for Routes {
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
             ..Spec::new(SERVICE.0)
         }
+    }
+
+    fn start(&mut self, cx: &mut Cx<'_>) {
+        self.local = cx.local();
+        self.has_rsvp = cx.ask_above(|reply| Query::SyncDefaults(reply)).is_some();
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
@@ -268,9 +377,14 @@ impl Protocol for Routes {
     }
 
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        if run.is_direct {
-            self.publish_run(&core::mem::take(&mut run.payloads), cx);
+        if !run.is_direct {
+            return RunFlow::Pass;
         }
+        if !run.payloads.iter().all(|payload| RouteFrame::has_magic(payload)) {
+            return RunFlow::Split;
+        }
+        self.publish_run(run, cx);
+        run.payloads.clear();
         RunFlow::Pass
     }
 
@@ -300,6 +414,14 @@ impl Protocol for Routes {
                 self.await_interest(route.as_ref(), *op, cx);
                 return Flow::Stop;
             }
+            (Dir::Down, Event::Ack(AckEvent::ConfirmDirect)) => {
+                self.send(cx);
+                for (peer, session) in &mut self.sessions {
+                    session.request_report(*peer, cx);
+                }
+                return Flow::Stop;
+            }
+            (Dir::Down, Event::Flow(FlowEvent::ReadersProgressed)) => self.report_progress(cx),
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause }))
                 if self.withdraw(*op, *cause, cx) || self.withdraw_subscribe(*op, *cause, cx) =>
             {
@@ -314,8 +436,11 @@ impl Protocol for Routes {
         match key {
             REPORT => self.sessions.values_mut().for_each(Session::expedite_report),
             CHECK => {
-                self.sessions.values_mut().for_each(|session| session.ping_if_overdue(cx.now));
-                self.report_blocked(cx);
+                for session in self.sessions.values_mut() {
+                    session.ping_if_overdue(cx.now);
+                    self.counters.expired_replies += session.scheduler.expire_all(cx.now);
+                }
+                self.check_stalls(cx);
             }
             ANNOUNCE => self.announce(cx),
             SUBSCRIBE => self.stop_waiting_for_silent_peers(cx),
@@ -342,7 +467,30 @@ impl Protocol for Routes {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::DirectCapacity(route, reply) => reply.send(self.capacity(hash_of(route.key()))),
+            Query::DirectCapacity(route, dest, reply) => {
+                reply.send(self.capacity(&Target::of_route(route.key(), *dest)))
+            }
+            Query::DirectBlockers(route, dest, reply) => {
+                reply.send(self.blockers(Target::of_route(route.key(), *dest).stream()))
+            }
+            Query::Subscribers(route, reply) => {
+                let topic = Target::of_route(route.key(), None);
+                let wanting = self.sessions.iter().filter(|(_, s)| s.interest.has_declared(&topic));
+                reply.send(wanting.map(|(peer, _)| *peer).collect())
+            }
+            Query::BlockedPublishers(reply) => {
+                let mut blocked = Vec::new();
+                for (peer, session) in &self.sessions {
+                    let windows = session.peer_blocked_on.iter().flat_map(|(windows, _)| windows);
+                    blocked.extend(windows.map(|window| (*peer, *window)));
+                }
+                reply.send(blocked)
+            }
+            Query::DirectPosition(serial, reply) => {
+                let is_waiting = self.waiting.topics_accepted_before(*serial).next().is_some();
+                reply.send((!is_waiting).then_some(self.last_position + 1))
+            }
+            Query::DirectArrived(position, reply) => reply.send(self.has_arrived(*position)),
             Query::DirectBacklog(reply) => reply.send(self.waiting.accepted_bytes()),
             Query::UnconfirmedDirect(reply) => reply.send(self.unconfirmed()?),
             _ => None,
@@ -359,7 +507,10 @@ impl Protocol for Routes {
         out("unaddressed_messages", self.counters.unaddressed);
         out("delivered_messages", self.counters.delivered);
         out("frames_sent", self.counters.frames_sent);
-        out("blocked_routes", self.waiting.route_count() as u64);
+        out("blocked_routes", self.waiting.stream_count() as u64);
+        out("unsent_reply_bytes", sum(|session| session.scheduler.reply_bytes()));
+        out("expired_replies", self.counters.expired_replies);
+        out("exclusions_requested", self.counters.exclusions_requested);
         out("outstanding_bytes", sum(|session| session.windows.outstanding()));
         out("unconsumed_bytes", sum(|session| session.accounts.unconsumed()));
     }
@@ -367,12 +518,11 @@ impl Protocol for Routes {
     fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         check.timer(!self.subscribes.is_empty(), SUBSCRIBE, "subscribes");
         check.timer(self.interest.next_change().is_some(), ANNOUNCE, "changes of the interest");
-        check.timer(self.may_admit || self.chunk.len() > 0, SEND, "admitted messages");
+        check.timer(self.may_admit || !self.chunk.is_empty(), SEND, "admitted messages");
         self.waiting.check_invariants(check);
         if !self.may_admit {
-            for (route, cost) in self.waiting.heads() {
-                let is_blocked = self.sessions.values().any(|session| session.blocks(route, cost));
-                check.require(is_blocked, "a message waits only for a full window");
+            for head in self.waiting.heads() {
+                check.require(self.must_wait(head), "a message waits only for a full window");
             }
         }
         for session in self.sessions.values() {
@@ -390,6 +540,7 @@ fn schedule_report(session: &Session, cx: &mut Cx<'_>) {
     if session.is_report_urgent() {
         cx.arm_if_idle(SEND, cx.now);
     } else if session.has_report() {
-        cx.arm_if_idle(REPORT, cx.now + REPORT_DELAY);
+        let delay = if session.peer_blocked_on.is_some() { BLOCKED_REPORT_DELAY } else { REPORT_DELAY };
+        cx.arm_by(REPORT, cx.now + delay);
     }
 }

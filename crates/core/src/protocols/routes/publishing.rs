@@ -1,248 +1,300 @@
 //! Admits direct messages, and packs them into chunks.
 //!
-//! A message is admitted when every peer that wants its route has room in its window. Those peers are its
-//! addressees. Until then it waits, and delays only the later messages of its route.
+//! A message is admitted when all its addressees have room in their windows. Until then it waits, and delays
+//! only the later messages of its stream.
 
-use super::scheduler::Content;
-use super::session::Session;
-use super::{CHECK_INTERVAL, Routes, SEND, cost_of, frame_len, hash_of};
-use crate::wire::route::{RouteFrame, same_route_len};
-use crate::wire::session::{LENGTH_LEN, RouteHash, write_message};
-use crate::{AppEvent, Cx, OpId, SendRefusal, SendToken, Time, Uuid, Withdrawal};
-use alloc::collections::{BTreeMap, VecDeque};
+use super::scheduler::{Content, Messages};
+use super::target::{Class, Stream, Target};
+use super::waiting::{Confirmation, Envelope, WaitingMessage};
+use super::{Addressed, Routes, SEND, cost_of, frame_len};
+use crate::stack::query::{DirectBlockers, DirectCapacity};
+use crate::types::capabilities::has_direct_routes;
+use crate::wire::route::same_route_len;
+use crate::wire::session::{LENGTH_LEN, Label, NO_WINDOW, RouteHash, Scope, write_message};
+use crate::wire::{Address, Body, Encode, Hints};
+use crate::{AckEvent, Cx, Dir, Message, MessageRun, OpId, Query, SendRefusal, SyncLevel, Uuid, Withdrawal};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-/// The route of a message, and whether the sender's own readers get it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Target {
-    route: RouteHash,
-    echo: bool,
-}
-
-impl Target {
-    fn of(payload: &[u8]) -> Option<Self> {
-        let frame = RouteFrame::read(payload)?;
-        Some(Self { route: hash_of(frame.route), echo: frame.echo })
-    }
-}
+/// The addressees of a message, each with the window to which it is charged there.
+type Addressees = SmallVec<[(Uuid, RouteHash); 4]>;
 
 /// The chunk that is being filled. All its addressees share it.
 #[derive(Debug, Default)]
 pub(super) struct OpenChunk {
-    route: RouteHash,
-    addressees: Vec<Uuid>,
+    /// Describes the chunk. Each addressee has a window of its own.
+    description: Messages,
+    addressees: Addressees,
     messages: Vec<u8>,
 }
 
 impl OpenChunk {
-    pub(super) fn len(&self) -> usize {
-        self.messages.len()
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// Returns the description of the chunk, unless it is empty.
+    pub(super) fn description(&self) -> Option<&Messages> {
+        Some(&self.description).filter(|_| !self.is_empty())
     }
 }
 
-#[derive(Debug)]
-struct WaitingMessage {
-    payload: Bytes,
-    target: Target,
-    /// `None` if its send has completed.
-    token: Option<SendToken>,
-    /// When it began to wait, until that has been reported.
-    unreported_since: Option<Time>,
-}
-
-impl WaitingMessage {
-    fn cost(&self) -> u64 {
-        cost_of(self.payload.len())
-    }
-
-    fn op(&self) -> Option<OpId> {
-        self.token.as_ref().and_then(SendToken::op)
-    }
-}
-
-/// The messages that wait for room in a window.
-#[derive(Debug, Default)]
-pub(super) struct WaitingMessages {
-    /// The queues that are not empty.
-    queues: BTreeMap<RouteHash, VecDeque<WaitingMessage>>,
-    routes_of_operations: BTreeMap<OpId, RouteHash>,
-    /// The cost of the messages whose send has completed.
-    accepted_bytes: u64,
-    /// The route after which the next pass over the queues begins, so that none is always last.
-    last_admitted: RouteHash,
-}
-
-impl WaitingMessages {
-    fn push(&mut self, message: WaitingMessage) {
-        let route = message.target.route;
-        self.routes_of_operations.extend(message.op().map(|op| (op, route)));
-        if message.token.is_none() {
-            self.accepted_bytes += message.cost();
-        }
-        self.queues.entry(route).or_default().push_back(message);
-    }
-
-    fn remove(&mut self, route: RouteHash, index: usize) -> Option<WaitingMessage> {
-        let queue = self.queues.get_mut(&route)?;
-        let message = queue.remove(index)?;
-        if queue.is_empty() {
-            self.queues.remove(&route);
-        }
-        if let Some(op) = message.op() {
-            self.routes_of_operations.remove(&op);
-        }
-        if message.token.is_none() {
-            self.accepted_bytes -= message.cost();
-        }
-        Some(message)
-    }
-
-    pub(super) fn accepted_bytes(&self) -> u64 {
-        self.accepted_bytes
-    }
-
-    pub(super) fn route_count(&self) -> usize {
-        self.queues.len()
-    }
-
-    /// Returns the route and the cost of the first message of each queue.
-    pub(super) fn heads(&self) -> impl Iterator<Item = (RouteHash, u64)> {
-        self.queues.iter().filter_map(|(route, queue)| Some((*route, queue.front()?.cost())))
-    }
-
-    pub(super) fn is_blocked_by(&self, session: &Session) -> bool {
-        self.heads().any(|(route, cost)| session.blocks(route, cost))
-    }
-
-    pub(super) fn refuse_all(&mut self, cx: &mut Cx<'_>) {
-        for message in core::mem::take(self).queues.into_values().flatten() {
-            cx.resolve_if_awaited(message.token, Err(SendRefusal::Closed));
-        }
-    }
-
-    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
-        let messages = self.queues.values().flatten();
-        let accepted = messages.clone().filter(|message| message.token.is_none());
-        check.total(
-            self.accepted_bytes,
-            accepted.map(WaitingMessage::cost).sum(),
-            "accepted bytes",
-        );
-        let operations = messages.filter_map(WaitingMessage::op).count();
-        check.total(self.routes_of_operations.len(), operations, "waiting operations");
-        if check.is_at_rest() {
-            check.empty(self.queues.len(), "blocked routes");
+/// Returns the [entry](crate::wire::session::Entry) of `message`.
+fn encode(message: &mut Message, target: &Target) -> Bytes {
+    let is_plain = message.flags.is_empty() && message.headers.is_empty() && !target.is_opaque();
+    match &mut message.body {
+        Body::Bytes(Some(payload)) if is_plain => core::mem::take(payload),
+        _ => {
+            message.src = None;
+            message.dest = None;
+            message.to_bytes()
         }
     }
 }
 
 impl Routes {
-    pub(super) fn publish(&mut self, mut message: crate::Message, cx: &mut Cx<'_>) {
-        let payload = message.body.as_bytes().cloned().unwrap_or_default();
-        let Some(target) = Target::of(&payload) else {
-            return cx.discard(&mut message, SendRefusal::Dropped);
+    pub(super) fn publish(&mut self, mut message: Message, cx: &mut Cx<'_>) {
+        let dest = message.dest.as_ref().and_then(Address::uuid);
+        let target = match (&message.call, dest) {
+            (Some(call), Some(to)) => Target::of_call(**call, to),
+            _ => Target::of_payload(message.body.as_bytes().map_or(&[], |bytes| bytes), dest),
         };
         let token = message.token.take();
-        if self.admit_if_first(target, core::slice::from_ref(&payload), cx) == 1 {
-            cx.resolve_if_awaited(token, Ok(()));
-        } else if message.hints.contains(crate::wire::Hints::DONT_BLOCK) {
-            let by = self.blockers(target.route, cost_of(payload.len()));
-            cx.resolve_if_awaited(token, Err(SendRefusal::WouldBlock { by }));
-        } else {
-            self.waiting.push(WaitingMessage {
-                payload,
-                target,
-                token,
-                unreported_since: Some(cx.now),
-            });
+        if let Some(to) = dest.filter(|to| !self.ensure_session(*to, cx)) {
+            return cx.resolve_if_awaited(token, Err(SendRefusal::NotMember(to)));
         }
+        let subset = message.sync.take().and_then(|sync| sync.to);
+        let confirmation = message.headers.ack_request().map(|request| Confirmation { request, subset });
+        let payload = encode(&mut message, &target);
+        let envelope = Envelope { target, confirmation, serial: message.serial };
+        if self.admit_if_first(&envelope, core::slice::from_ref(&payload), cx) == 1 {
+            return cx.resolve_if_awaited(token, Ok(()));
+        }
+        let waiting = WaitingMessage { envelope, payload, token, unreported_since: Some(cx.now) };
+        if message.hints.contains(Hints::DONT_BLOCK) {
+            let head = self.waiting.head(waiting.envelope.target.stream()).unwrap_or(&waiting);
+            let by = self.blocking_windows(head).iter().map(|(peer, _)| *peer).collect();
+            return cx.resolve_if_awaited(waiting.token, Err(SendRefusal::WouldBlock { by }));
+        }
+        self.wait(waiting, cx);
     }
 
-    pub(super) fn publish_run(&mut self, mut payloads: &[Bytes], cx: &mut Cx<'_>) {
+    /// Publishes a run whose payloads are route frames.
+    pub(super) fn publish_run(&mut self, run: &MessageRun, cx: &mut Cx<'_>) {
+        if run.to().is_some_and(|to| !self.ensure_session(to, cx)) {
+            return;
+        }
+        let mut payloads = &run.payloads[..];
         while let Some(first) = payloads.first() {
             let (same_route, rest) = payloads.split_at(same_route_len(payloads));
             payloads = rest;
-            let Some(target) = Target::of(first) else { continue };
-            let admitted = self.admit_if_first(target, same_route, cx);
+            let target = Target::of_payload(first, run.to());
+            let envelope = Envelope { target, confirmation: None, serial: run.serial };
+            let admitted = self.admit_if_first(&envelope, same_route, cx);
             for payload in same_route[admitted..].iter().cloned() {
-                self.waiting.push(WaitingMessage {
-                    payload,
-                    target,
-                    token: None,
-                    unreported_since: Some(cx.now),
-                });
+                let envelope = envelope.clone();
+                let unreported_since = Some(cx.now);
+                self.wait(WaitingMessage { envelope, payload, token: None, unreported_since }, cx);
             }
         }
     }
 
-    /// Admits as many of `payloads` as fit, unless messages of their route wait. Returns their number.
-    fn admit_if_first(&mut self, target: Target, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
-        if self.waiting.queues.contains_key(&target.route) {
+    fn wait(&mut self, message: WaitingMessage, cx: &mut Cx<'_>) {
+        if self.waiting.head(message.envelope.target.stream()).is_none() {
+            self.note_blocked(&message, cx);
+        }
+        self.waiting.push(message);
+    }
+
+    /// Admits as many of `payloads` as fit, unless messages of their stream wait. Returns their number.
+    fn admit_if_first(&mut self, envelope: &Envelope, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
+        let target = &envelope.target;
+        if target.class.needs_credit() && self.waiting.head(target.stream()).is_some() {
             return 0;
         }
         let mut admitted = 0;
         while admitted < payloads.len()
-            && let count @ 1.. = self.admit(target, &payloads[admitted..], cx)
+            && let count @ 1.. = self.admit(envelope, &payloads[admitted..], cx)
         {
             admitted += count;
         }
         admitted
     }
 
-    /// Admits the first of `payloads` if it fits, and further ones within the windows. Returns their number.
-    fn admit(&mut self, target: Target, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
-        let Target { route, echo } = target;
-        let local = cx.local();
-        let is_addressee = |peer: Uuid, session: &Session| {
-            session.interest.wants(route) && (echo || peer != local)
-        };
-        let mut cost = cost_of(payloads[0].len());
-        let mut room = u64::MAX;
-        let mut addressees = Vec::new();
-        for (peer, session) in self.sessions.iter().filter(|(peer, s)| is_addressee(**peer, s)) {
-            if !session.windows.fits(route, cost) {
-                return 0;
+    /// Returns the members that want a message with this target and this restriction.
+    fn addressees(&self, target: &Target, subset: Option<&[Uuid]>) -> Addressees {
+        if let Some(to) = target.dest {
+            let window = if target.class.needs_credit() { target.route } else { NO_WINDOW };
+            return Addressees::from_slice(&[(to, window)]);
+        }
+        let mut addressees = Addressees::new();
+        for (&peer, session) in &self.sessions {
+            if (target.echo || peer != self.local)
+                && subset.is_none_or(|members| members.contains(&peer))
+                && let Some(entry) = session.interest.entry_for(target)
+            {
+                addressees.push((peer, entry));
             }
-            room = room.min(session.windows.room(route));
-            addressees.push(*peer);
+        }
+        addressees
+    }
+
+    /// Returns the addressees that keep `message` from being admitted.
+    pub(super) fn blocking_windows(&self, message: &WaitingMessage) -> Addressees {
+        let envelope = &message.envelope;
+        let addressees = self.addressees(&envelope.target, envelope.subset());
+        let mut blocking = addressees.clone();
+        blocking.retain(|(peer, window)| !self.fits(*peer, *window, message.cost()));
+        for earlier in self.overtaken_by(envelope, &addressees) {
+            let windows = self.addressees(&earlier.envelope.target, earlier.envelope.subset());
+            let full = windows.iter().filter(|(peer, window)| !self.fits(*peer, *window, earlier.cost()));
+            blocking.extend(full.copied());
+        }
+        blocking.sort_unstable();
+        blocking.dedup_by_key(|(peer, _)| *peer);
+        blocking
+    }
+
+    fn fits(&self, peer: Uuid, window: RouteHash, cost: u64) -> bool {
+        window == NO_WINDOW || self.sessions.get(&peer).is_none_or(|s| s.windows.fits(window, cost))
+    }
+
+    /// If `envelope` is that of a barrier, returns the first messages of the other topics that it waits for.
+    pub(super) fn overtaken_by<'a>(
+        &'a self,
+        envelope: &'a Envelope,
+        addressees: &'a [(Uuid, RouteHash)],
+    ) -> impl Iterator<Item = &'a WaitingMessage> {
+        let earlier = envelope.is_barrier().then(|| self.waiting.topics_accepted_before(envelope.serial));
+        earlier.into_iter().flatten().filter(move |head| {
+            let others = self.addressees(&head.envelope.target, None);
+            others.iter().any(|(other, _)| addressees.iter().any(|(peer, _)| peer == other))
+        })
+    }
+
+    /// Returns whether `message` has a reason to wait.
+    pub(super) fn must_wait(&self, message: &WaitingMessage) -> bool {
+        let envelope = &message.envelope;
+        let addressees = self.addressees(&envelope.target, envelope.subset());
+        !self.may_admit(envelope, &addressees, message.cost())
+    }
+
+    fn may_admit(&self, envelope: &Envelope, addressees: &Addressees, cost: u64) -> bool {
+        addressees.iter().all(|(peer, window)| self.fits(*peer, *window, cost))
+            && self.overtaken_by(envelope, addressees).next().is_none()
+    }
+
+    /// Admits the first of `payloads` if it fits, and further ones within the windows. Returns their number.
+    fn admit(&mut self, envelope: &Envelope, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
+        let target = &envelope.target;
+        let mut addressees = self.addressees(target, envelope.subset());
+        let mut cost = cost_of(payloads[0].len());
+        if !self.may_admit(envelope, &addressees, cost) {
+            return 0;
         }
         let mut count = 1;
-        while let Some(next) = payloads.get(count).map(|payload| cost_of(payload.len()))
-            && cost + next <= room
-        {
-            cost += next;
-            count += 1;
-        }
-        self.counters.published += count as u64;
-        if addressees.is_empty() {
-            self.counters.unaddressed += count as u64;
-            return count;
-        }
-        for peer in &addressees {
-            if let Some(session) = self.sessions.get_mut(peer) {
-                session.windows.charge(route, cost);
+        if payloads.len() > 1 {
+            let room = self.room(&addressees).bytes;
+            while let Some(next) = payloads.get(count).map(|payload| cost_of(payload.len()))
+                && cost + next <= room
+            {
+                cost += next;
+                count += 1;
             }
         }
-        if self.chunk.route != route || self.chunk.addressees != addressees {
-            self.close_chunk();
-            self.chunk.route = route;
-            self.chunk.addressees = addressees;
+        for (peer, window) in addressees.iter().filter(|(_, window)| *window != NO_WINDOW) {
+            if let Some(session) = self.sessions.get_mut(peer) {
+                session.windows.charge(*window, cost);
+            }
         }
-        self.pack(&payloads[..count], frame_len(cx));
-        cx.arm_if_idle(SEND, cx.now);
+        if target.class == Class::Topic {
+            self.counters.published += count as u64;
+            if addressees.is_empty() {
+                self.counters.unaddressed += count as u64;
+            }
+            self.inform_rsvp(envelope, &mut addressees, cx);
+        }
+        if !addressees.is_empty() {
+            self.open_chunk(envelope, addressees);
+            self.pack(&payloads[..count], frame_len(cx));
+            cx.arm_if_idle(SEND, cx.now);
+        }
         count
+    }
+
+    /// Tells RSVP the addressees. A message that confirms the consumption of earlier ones also goes to the
+    /// former subscribers that got those. They have no reader for it, so it needs no credit there.
+    fn inform_rsvp(&self, envelope: &Envelope, addressees: &mut Addressees, cx: &mut Cx<'_>) {
+        let target = &envelope.target;
+        if !self.has_rsvp || addressees.is_empty() && envelope.confirmation.is_none() {
+            return;
+        }
+        // RSVP counts the messages whose frame it cannot read as raw.
+        let route = if target.is_opaque() { 0 } else { target.route };
+        let subscribers: SmallVec<_> = addressees.iter().map(|(peer, _)| *peer).collect();
+        let mut former = Vec::new();
+        if envelope.level() == Some(SyncLevel::OnDeliver) {
+            former = cx.ask_above(|reply| Query::UnconfirmedAddressees(route, reply)).unwrap_or_default();
+            former.retain(|peer| {
+                !subscribers.contains(peer)
+                    && self.sessions.contains_key(peer)
+                    && envelope.subset().is_none_or(|members| members.contains(peer))
+                    && (target.echo || *peer != cx.local())
+            });
+            addressees.extend(former.iter().map(|peer| (*peer, NO_WINDOW)));
+        }
+        let id = envelope.confirmation.as_ref().map(|confirmation| confirmation.request.id);
+        cx.raise(Dir::Up, AckEvent::Addressed(Box::new(Addressed { route, id, subscribers, former })));
+    }
+
+    /// Makes the open chunk one that can take messages with this envelope.
+    fn open_chunk(&mut self, envelope: &Envelope, addressees: Addressees) {
+        let target = &envelope.target;
+        let scope = match (target.dest, envelope.subset()) {
+            (Some(_), _) => Scope::Unicast,
+            (None, Some(_)) => Scope::Subset,
+            (None, None) => Scope::Subscribers { position: 0 },
+        };
+        let open = &mut self.chunk.description;
+        if open.route == target.route
+            && core::mem::discriminant(&open.label.scope) == core::mem::discriminant(&scope)
+            && self.chunk.addressees == addressees
+            && let Some(class) = open.class.merge(target.class)
+            && !self.chunk.messages.is_empty()
+        {
+            open.class = class;
+            open.is_barrier |= envelope.is_barrier();
+            return;
+        }
+        self.close_chunk();
+        self.chunk.addressees = addressees;
+        self.chunk.description = Messages {
+            route: target.route,
+            label: Label { window: NO_WINDOW, scope },
+            class: target.class,
+            position: 0,
+            is_barrier: envelope.is_barrier(),
+        };
     }
 
     /// Appends messages to the open chunk, and queues the frames that are full.
     fn pack(&mut self, payloads: &[Bytes], frame_len: usize) {
         for payload in payloads {
             let length = LENGTH_LEN + payload.len();
-            if self.chunk.len() + length > frame_len {
+            if self.chunk.messages.len() + length > frame_len {
                 self.close_chunk();
             }
+            let description = &mut self.chunk.description;
+            if description.class == Class::Topic {
+                self.last_position += 1;
+                if self.chunk.messages.is_empty() {
+                    description.set_position(self.last_position);
+                }
+            }
             if length > frame_len {
-                self.enqueue(Content::Large(self.chunk.route), payload);
+                self.enqueue(Content::Large, payload);
             } else {
                 write_message(payload, &mut self.chunk.messages);
             }
@@ -251,80 +303,121 @@ impl Routes {
 
     /// Queues the open chunk for its addressees.
     pub(super) fn close_chunk(&mut self) {
-        if !self.chunk.messages.is_empty() {
+        if !self.chunk.is_empty() {
             let chunk = Bytes::copy_from_slice(&self.chunk.messages);
             self.chunk.messages.clear();
-            self.enqueue(Content::Chunk(self.chunk.route), &chunk);
+            self.enqueue(Content::Chunk, &chunk);
         }
     }
 
-    fn enqueue(&mut self, content: Content, payload: &Bytes) {
-        for peer in &self.chunk.addressees {
+    fn enqueue(&mut self, content: fn(Messages) -> Content, payload: &Bytes) {
+        let mut description = self.chunk.description;
+        for (peer, window) in &self.chunk.addressees {
             if let Some(session) = self.sessions.get_mut(peer) {
-                session.scheduler.push(content, payload.clone());
+                description.label.window = *window;
+                session.scheduler.push(content(description), payload.clone());
             }
         }
     }
 
+    /// Admits the waiting messages that fit now, and refuses those whose destination has left.
     pub(super) fn admit_waiting(&mut self, cx: &mut Cx<'_>) {
-        let mut routes: Vec<RouteHash> = self.waiting.queues.keys().copied().collect();
-        let first = routes.partition_point(|route| *route <= self.waiting.last_admitted);
-        routes.rotate_left(first);
-        for route in routes {
-            while let Some(head) = self.waiting.queues.get(&route).and_then(VecDeque::front) {
-                let (target, payload) = (head.target, head.payload.clone());
-                if self.admit(target, &[payload], cx) == 0 {
-                    break;
-                }
-                self.waiting.last_admitted = route;
-                let token = self.waiting.remove(route, 0).and_then(|message| message.token);
-                cx.resolve_if_awaited(token, Ok(()));
+        loop {
+            let accepted = self.waiting.accepted_bytes();
+            for stream in self.waiting.streams_in_turn() {
+                self.admit_stream(stream, cx);
+            }
+            // A barrier may have waited for the messages that have just been admitted.
+            let has_barrier = self.waiting.heads().any(|head| head.envelope.is_barrier());
+            if !has_barrier || self.waiting.accepted_bytes() == accepted {
+                return;
             }
         }
     }
 
-    /// Emits `Blocked` once for each message that is the first of its route and has waited for a second.
-    pub(super) fn report_blocked(&mut self, cx: &mut Cx<'_>) {
-        let mut blocked = Vec::new();
-        for (route, queue) in &mut self.waiting.queues {
-            let Some(head) = queue.front_mut() else { continue };
-            let since = head.unreported_since.take_if(|at| cx.now.since(*at) >= CHECK_INTERVAL);
-            blocked.extend(since.map(|since| (*route, head.op(), since)));
-        }
-        for (route, op, since) in blocked {
-            cx.notify_app(AppEvent::Blocked { op, by: self.blockers(route, 0), since });
+    fn admit_stream(&mut self, stream: Stream, cx: &mut Cx<'_>) {
+        let departed = stream.1.filter(|to| !self.sessions.contains_key(to));
+        let mut has_advanced = false;
+        while let Some(head) = self.waiting.head(stream) {
+            if departed.is_none() && self.must_wait(head) {
+                if has_advanced {
+                    let windows = self.blocking_windows(head);
+                    self.note_blocked_windows(&windows, cx);
+                }
+                return;
+            }
+            let Some(message) = self.waiting.remove(stream, 0) else { return };
+            has_advanced = true;
+            if let Some(to) = departed {
+                cx.resolve_if_awaited(message.token, Err(SendRefusal::NotMember(to)));
+                continue;
+            }
+            self.admit(&message.envelope, &[message.payload], cx);
+            self.waiting.last_admitted = stream;
+            cx.resolve_if_awaited(message.token, Ok(()));
         }
     }
 
-    /// Returns the peers that keep a new message of `cost` bytes from being admitted.
-    fn blockers(&self, route: RouteHash, cost: u64) -> Vec<Uuid> {
-        let head = self.waiting.queues.get(&route).and_then(VecDeque::front);
-        let cost = head.map_or(cost, WaitingMessage::cost);
-        let blocking = self.sessions.iter().filter(|(_, session)| session.blocks(route, cost));
-        blocking.map(|(peer, _)| *peer).collect()
-    }
-
-    /// Returns the bytes that `route` can send without waiting.
-    pub(super) fn capacity(&self, route: RouteHash) -> u64 {
-        if self.waiting.queues.contains_key(&route) {
-            return 0;
+    /// Returns the members that keep the first waiting message of `stream` from being admitted.
+    pub(super) fn blockers(&self, stream: Stream) -> DirectBlockers {
+        let mut blockers = DirectBlockers::default();
+        let Some(head) = self.waiting.head(stream) else { return blockers };
+        for (peer, window) in self.blocking_windows(head) {
+            blockers.members.push(peer);
+            let is_idle = self.sessions.get(&peer).is_some_and(|s| s.windows.is_idle(window));
+            if is_idle || window == super::IN_ORDER || head.envelope.is_barrier() {
+                blockers.by_other_routes.push(peer);
+            }
         }
-        let addressees = self.sessions.values().filter(|session| session.interest.wants(route));
-        addressees.map(|session| session.windows.room(route)).min().unwrap_or(u64::MAX)
+        blockers
     }
 
-    /// Refuses the waiting message of `op`. Returns false if there is none.
-    pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
-        let Some(&route) = self.waiting.routes_of_operations.get(&op) else { return false };
-        let by = self.blockers(route, 0);
-        let queue = self.waiting.queues.get(&route);
-        let index = queue.and_then(|queue| queue.iter().position(|m| m.op() == Some(op)));
-        let Some(message) = index.and_then(|index| self.waiting.remove(route, index)) else {
-            return false;
-        };
-        cx.resolve_if_awaited(message.token, Err(cause.refusal(|| by)));
-        self.may_admit = true;
-        cx.arm_if_idle(SEND, cx.now);
+    /// Returns what `target` can send without waiting.
+    pub(super) fn capacity(&self, target: &Target) -> DirectCapacity {
+        match self.waiting.head(target.stream()) {
+            Some(head) => {
+                let limited_by = self.blocking_windows(head).first().map(|(peer, _)| *peer);
+                DirectCapacity { bytes: 0, limited_by }
+            }
+            None => self.room(&self.addressees(target, None)),
+        }
+    }
+
+    fn room(&self, addressees: &Addressees) -> DirectCapacity {
+        let mut least = DirectCapacity { bytes: u64::MAX, limited_by: None };
+        for (peer, window) in addressees {
+            let bytes = self.sessions.get(peer).map_or(u64::MAX, |s| s.windows.room(*window));
+            if bytes < least.bytes {
+                least = DirectCapacity { bytes, limited_by: Some(*peer) };
+            }
+        }
+        least
+    }
+
+    /// Opens a session with `peer` if it is a member, and a lower layer still holds the event of its view.
+    /// Returns whether there is a session.
+    pub(super) fn ensure_session(&mut self, peer: Uuid, cx: &mut Cx<'_>) -> bool {
+        if self.sessions.contains_key(&peer) {
+            return true;
+        }
+        let view = cx.group().view.as_ref().filter(|view| view.contains(peer));
+        let Some(view) = view.filter(|_| has_direct_routes(peer)) else { return false };
+        self.open_session(peer, super::SessionId { view: view.id.id, resets: 0 }, false, cx);
+        self.early_peers.push(peer);
         true
+    }
+
+    /// Refuses the waiting messages of `op`. Returns false if there is none.
+    pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
+        let mut is_found = false;
+        while let Some((stream, index)) = self.waiting.find(op) {
+            let refusal = cause.refusal(|| self.blockers(stream).members);
+            let token = self.waiting.remove(stream, index).and_then(|message| message.token);
+            cx.resolve_if_awaited(token, Err(refusal));
+            self.may_admit |= index == 0;
+            cx.arm_if_idle(SEND, cx.now);
+            is_found = true;
+        }
+        is_found
     }
 }

@@ -3,22 +3,43 @@
 use super::{MessagesMissed, Routes, SEND, cost_of, schedule_report};
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::stack::size::MAX_PAYLOAD_LEN;
-use crate::types::capabilities::has_direct_routes;
 use crate::types::message_run::Account;
-use crate::wire::route::RouteFrame;
 use crate::wire::session::{
-    FrameKind, RouteHash, SessionFrame, SessionId, read_chunk, read_credits, read_hashes,
+    Entry, FrameKind, Label, NO_WINDOW, Scope, SessionFrame, read_chunk, read_credits, read_hashes,
 };
-use crate::wire::{Extension, Payloads, ProtId};
-use crate::{Batch, Cx, DropReason, Mark, MessageRun, Pool, Uuid};
+use crate::wire::{Extension, Hints, Payloads, ProtId};
+use crate::{AckEvent, Batch, Cx, Dir, DropReason, Mark, Message, MessageRun, Pool, Uuid};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 
-/// Consecutive messages of one route, which are passed up together.
+/// The size of the largest entry: a payload, and a margin for its headers.
+const MAX_ENTRY_LEN: u64 = MAX_PAYLOAD_LEN + 500_000;
+
+/// Consecutive messages with one window and one kind of scope, which are passed up together. At most one of
+/// the lists has any.
 #[derive(Debug, Default)]
 struct Arrivals {
-    route: RouteHash,
-    payloads: Payloads,
+    /// The label of the first.
+    label: Label,
+    plain: Payloads,
+    /// Each with its cost.
+    decoded: Vec<(Message, u64)>,
+}
+
+impl Arrivals {
+    fn len(&self) -> usize {
+        self.plain.len() + self.decoded.len()
+    }
+
+    /// Returns the label of the message that follows these.
+    fn next_label(&self) -> Label {
+        let mut label = self.label;
+        if let Scope::Subscribers { position } = &mut label.scope {
+            *position = position.wrapping_add(self.len() as u64);
+        }
+        label
+    }
 }
 
 impl Routes {
@@ -56,14 +77,8 @@ impl Routes {
         arrivals: &mut Arrivals,
         cx: &mut Cx<'_>,
     ) {
-        if !self.sessions.contains_key(&peer) {
-            // A layer below may still hold the event of the view.
-            let view = cx.group().view.as_ref().filter(|view| view.contains(peer));
-            let Some(view) = view.filter(|_| has_direct_routes(peer)) else {
-                return cx.drop_from_peer(DropReason::NotAMember, Some(peer));
-            };
-            self.open_session(peer, SessionId { view: view.id.id, resets: 0 }, false, cx);
-            self.early_peers.push(peer);
+        if !self.ensure_session(peer, cx) {
+            return cx.drop_from_peer(DropReason::NotAMember, Some(peer));
         }
         let Some(session) = self.sessions.get_mut(&peer) else { return };
         match frame.session.cmp(&session.id) {
@@ -94,46 +109,53 @@ impl Routes {
         &mut self,
         peer: Uuid,
         kind: FrameKind,
-        payload: Bytes,
+        mut payload: Bytes,
         arrivals: &mut Arrivals,
         cx: &mut Cx<'_>,
     ) -> Option<()> {
-        if let FrameKind::Chunk { route } | FrameKind::Slice { route, .. } = kind
-            && route != arrivals.route
+        if let FrameKind::Chunk(label) | FrameKind::Slice { label, is_last: true, .. } = kind
+            && label != arrivals.next_label()
         {
             self.deliver(peer, arrivals, cx);
-            arrivals.route = route;
+            arrivals.label = label;
         }
         let session = self.sessions.get_mut(&peer)?;
         session.received += 1;
         let cost = cost_of(payload.len());
         match kind {
-            FrameKind::Chunk { .. } => {
+            FrameKind::Chunk(_) => {
                 session.unreported += cost;
-                return read_chunk(payload, |message| arrivals.payloads.push(message));
+                while !payload.is_empty() {
+                    self.add_entry(peer, read_chunk(&mut payload)?, arrivals, cx)?;
+                }
+                return Some(());
             }
-            FrameKind::Slice { route, is_last } => {
+            FrameKind::Slice { route, is_last, .. } => {
                 session.unreported += cost;
                 let message = session.partial_messages.entry(route).or_default();
-                if (message.len() + payload.len()) as u64 > MAX_PAYLOAD_LEN {
+                if (message.len() + payload.len()) as u64 > MAX_ENTRY_LEN {
                     return None;
                 }
                 message.extend_from_slice(&payload);
                 if is_last {
                     let message = session.partial_messages.remove(&route)?.into_boxed_slice();
-                    RouteFrame::read(&message)?;
-                    arrivals.payloads.push(message.into());
+                    self.add_entry(peer, Entry::read(message.into())?, arrivals, cx)?;
                 }
                 return Some(());
             }
+            FrameKind::Abandon { route } => return session.partial_messages.remove(&route).map(drop),
+            FrameKind::Blocked => session.note_peer_blocked(read_hashes(&payload)?.collect(), cx.now),
             FrameKind::Report { received } => {
-                read_credits(&payload)?.for_each(|(route, n)| session.windows.credit(route, n));
+                read_credits(&payload)?.for_each(|(window, n)| session.credit(window, n, cx.now));
                 session.confirm(peer, received, cx);
             }
             FrameKind::Open { has_lost_messages } => {
                 cx.mark_if(Mark::ReunitedPublisherUnaware, || {
                     session.may_lack_messages && !has_lost_messages
                 });
+                if has_lost_messages && session.id.resets > 0 && !session.may_lack_messages {
+                    cx.raise(Dir::Up, AckEvent::MissedDirect);
+                }
                 if core::mem::take(&mut session.may_lack_messages) || has_lost_messages {
                     MessagesMissed { from: peer, route: None }.notify(cx);
                 }
@@ -148,24 +170,66 @@ impl Routes {
             FrameKind::Subscribe => session.interest.add(read_hashes(&payload)?),
             FrameKind::Unsubscribe => session.interest.remove(read_hashes(&payload)?),
         }
-        session.is_report_requested |= !matches!(kind, FrameKind::Report { .. });
+        session.is_report_requested |= !matches!(kind, FrameKind::Report { .. } | FrameKind::Blocked);
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);
         Some(())
     }
 
+    /// Appends a message to `arrivals`. Returns `None` if it is malformed.
+    #[inline]
+    fn add_entry(&mut self, peer: Uuid, entry: Entry, arrivals: &mut Arrivals, cx: &mut Cx<'_>) -> Option<()> {
+        match entry {
+            Entry::Plain(payload) => {
+                if !arrivals.decoded.is_empty() {
+                    self.deliver(peer, arrivals, cx);
+                }
+                arrivals.plain.push(payload);
+            }
+            Entry::Encoded(bytes) => {
+                if !arrivals.plain.is_empty() {
+                    self.deliver(peer, arrivals, cx);
+                }
+                let cost = cost_of(bytes.len());
+                arrivals.decoded.push((cx.decode_nested(bytes).ok()?.into(), cost));
+            }
+        }
+        Some(())
+    }
+
     /// Passes the messages of `arrivals` up.
     fn deliver(&mut self, peer: Uuid, arrivals: &mut Arrivals, cx: &mut Cx<'_>) {
-        let payloads = core::mem::take(&mut arrivals.payloads);
-        let Some(session) = self.sessions.get_mut(&peer).filter(|_| !payloads.is_empty()) else {
+        if arrivals.len() == 0 {
             return;
-        };
-        let run = MessageRun::sent(peer, payloads);
-        self.counters.delivered += run.len() as u64;
-        let min_cost = MIN_MESSAGE_COST;
-        let cost = run.cost(min_cost);
-        let epoch = session.accounts.receive(arrivals.route, cost, &mut self.last_account);
-        let account = Account { pool: Pool::Direct, epoch, min_cost, ..Account::default() };
-        cx.run_up(MessageRun { account, ..run });
+        }
+        self.counters.delivered += arrivals.len() as u64;
+        let next = Arrivals { label: arrivals.next_label(), ..Arrivals::default() };
+        let Arrivals { label, plain, decoded } = core::mem::replace(arrivals, next);
+        let Some(session) = self.sessions.get_mut(&peer) else { return };
+        let dest = (label.scope == Scope::Unicast).then(|| cx.local());
+        let mut run = MessageRun { is_direct: true, ..MessageRun::sent_to(peer, dest, plain) };
+        if let Scope::Subscribers { position } = label.scope {
+            run.serial = position;
+        }
+        if label.window != NO_WINDOW {
+            let min_cost = MIN_MESSAGE_COST;
+            let cost = run.cost(min_cost) + decoded.iter().map(|(_, cost)| cost).sum::<u64>();
+            let epoch = session.accounts.receive(label.window, cost, &mut self.last_account);
+            run.account = Account { pool: Pool::Direct, epoch, min_cost, ..Account::default() };
+        }
+        if decoded.is_empty() {
+            return cx.run_up(run);
+        }
+        let mut batch = Batch::new(peer, dest.is_none(), false);
+        for (mut message, cost) in decoded {
+            message.src = Some(peer.into());
+            message.dest = dest.map(Into::into);
+            message.hints |= Hints::DIRECT;
+            message.receipt = run.account.receipt_for(cost as usize);
+            message.serial = run.serial;
+            run.skip_numbers(1);
+            batch.push(message);
+        }
+        cx.deliver_up(batch);
     }
 }

@@ -4,9 +4,38 @@
 //! bytes, as in deficit round robin (Shreedhar and Varghese, SIGCOMM 1995). A large message is cut only
 //! when it is sent, so that other routes pass between its slices.
 
-use crate::wire::session::{FrameKind, HASH_LEN, RouteHash};
+use super::target::Class;
+use crate::Time;
+use crate::wire::session::{FrameKind, HASH_LEN, Label, RouteHash, Scope};
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 use bytes::Bytes;
+
+/// Describes consecutive messages of one route.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Messages {
+    pub(super) route: RouteHash,
+    pub(super) label: Label,
+    pub(super) class: Class,
+    /// The position of the first message of a topic.
+    pub(super) position: u64,
+    /// Whether they must not overtake any message of a topic.
+    pub(super) is_barrier: bool,
+}
+
+impl Messages {
+    pub(super) fn set_position(&mut self, first: u64) {
+        self.position = first;
+        if let Scope::Subscribers { position } = &mut self.label.scope {
+            *position = first;
+        }
+    }
+
+    /// Returns whether they belong to a topic, and start below `position`.
+    pub(super) fn precedes(&self, position: u64) -> bool {
+        self.class == Class::Topic && self.position < position
+    }
+}
 
 /// What an entry of a queue consists of.
 #[derive(Clone, Copy, Debug)]
@@ -19,18 +48,21 @@ pub(super) enum Content {
         version: u64,
     },
     Unsubscribe,
-    Chunk(RouteHash),
+    Chunk(Messages),
     /// One message, which is sent in slices.
-    Large(RouteHash),
+    Large(Messages),
 }
 
 impl Content {
-    /// Returns the route, if the content is messages.
-    fn route(self) -> Option<RouteHash> {
+    pub(super) fn messages(&self) -> Option<&Messages> {
         match self {
-            Self::Chunk(route) | Self::Large(route) => Some(route),
+            Self::Chunk(messages) | Self::Large(messages) => Some(messages),
             Self::Snapshot { .. } | Self::Subscribe { .. } | Self::Unsubscribe => None,
         }
+    }
+
+    pub(super) fn delays_leave(&self) -> bool {
+        self.messages().is_some_and(|messages| messages.class.delays_leave())
     }
 }
 
@@ -39,84 +71,209 @@ impl Content {
 pub(super) struct Frame {
     pub(super) kind: FrameKind,
     pub(super) payload: Bytes,
-    /// The version of the interest that this frame completes, or 0.
-    pub(super) version: u64,
+    /// The entry that it is a part of, and whether it is the last part.
+    pub(super) content: Content,
+    pub(super) is_last: bool,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    entries: VecDeque<(Content, Bytes)>,
+    bytes: u64,
+    /// Whether a slice of the first entry has been sent.
+    is_started: bool,
+}
+
+impl Queue {
+    fn first_messages(&self) -> Option<&Messages> {
+        self.entries.front()?.0.messages()
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
     /// The queues that are not empty, by route. `None` is that of the interest.
-    queues: BTreeMap<Option<RouteHash>, VecDeque<(Content, Bytes)>>,
+    queues: BTreeMap<Option<RouteHash>, Queue>,
     /// The keys of `queues`. The first one has its turn.
     turns: VecDeque<Option<RouteHash>>,
     /// The bytes that it has sent in this turn.
     sent_in_turn: usize,
-    message_bytes: u64,
+    /// The unsent bytes that [delay a leave](Class::delays_leave).
+    owed_bytes: u64,
+    /// The unsent bytes of replies.
+    reply_bytes: u64,
+    /// The routes whose incomplete message has expired. The peer must learn that before their next slice.
+    pub(super) abandoned: Vec<RouteHash>,
 }
 
 impl Scheduler {
     pub(super) fn push(&mut self, content: Content, payload: Bytes) {
-        let key = content.route();
-        if key.is_some() {
-            self.message_bytes += payload.len() as u64;
+        let key = content.messages().map(|messages| messages.route);
+        let length = payload.len() as u64;
+        if content.delays_leave() {
+            self.owed_bytes += length;
+        }
+        if content.messages().is_some_and(|messages| messages.class.is_reply()) {
+            self.reply_bytes += length;
         }
         let queue = self.queues.entry(key).or_default();
-        if queue.is_empty() {
+        if queue.entries.is_empty() {
             self.turns.push_back(key);
         }
-        queue.push_back((content, payload));
+        queue.bytes += length;
+        queue.entries.push_back((content, payload));
     }
 
     /// Returns the next frame. Apart from a chunk, its payload has at most `frame_len` bytes.
     pub(super) fn pop(&mut self, frame_len: usize) -> Option<Frame> {
+        self.yield_to_earlier_topics();
         let key = *self.turns.front()?;
-        let queue = self.queues.get_mut(&key)?;
-        let (content, rest) = queue.front_mut()?;
-        let limit = match content {
-            Content::Chunk(_) => usize::MAX,
-            _ => frame_len - frame_len % HASH_LEN,
-        };
-        let payload = rest.split_to(rest.len().min(limit));
-        let is_last = rest.is_empty();
-        let (kind, version) = match *content {
-            Content::Snapshot { version } => (FrameKind::Snapshot { is_last }, version),
-            Content::Subscribe { version } => (FrameKind::Subscribe, version),
-            Content::Unsubscribe => (FrameKind::Unsubscribe, 0),
-            Content::Chunk(route) => (FrameKind::Chunk { route }, 0),
-            Content::Large(route) => (FrameKind::Slice { route, is_last }, 0),
-        };
-        if is_last {
-            queue.pop_front();
-        }
-        if key.is_some() {
-            self.message_bytes -= payload.len() as u64;
-        }
-        self.sent_in_turn += payload.len();
-        if queue.is_empty() {
-            self.queues.remove(&key);
+        let frame = self.take(key, frame_len - frame_len % HASH_LEN)?;
+        self.sent_in_turn += frame.payload.len();
+        if !self.queues.contains_key(&key) {
             self.turns.pop_front();
             self.sent_in_turn = 0;
         } else if self.sent_in_turn > frame_len / 2 {
             self.turns.rotate_left(1);
             self.sent_in_turn = 0;
         }
-        Some(Frame { kind, payload, version: if is_last { version } else { 0 } })
+        Some(frame)
+    }
+
+    /// Passes the turn on while it belongs to a barrier that would overtake another topic.
+    fn yield_to_earlier_topics(&mut self) {
+        let mut earliest = None;
+        while let Some(next) = self.turns.front().and_then(|key| self.queues.get(key)?.first_messages())
+            && next.is_barrier
+            && Some(next.position) > *earliest.get_or_insert_with(|| self.earliest_position())
+        {
+            self.turns.rotate_left(1);
+            self.sent_in_turn = 0;
+        }
+    }
+
+    /// Removes a chunk or up to `limit` bytes from the queue `key`, and the queue if it is then empty.
+    fn take(&mut self, key: Option<RouteHash>, limit: usize) -> Option<Frame> {
+        let queue = self.queues.get_mut(&key)?;
+        let (content, rest) = queue.entries.front_mut()?;
+        let content = *content;
+        let is_last = rest.len() <= limit || matches!(content, Content::Chunk(_));
+        let payload = if is_last { queue.entries.pop_front()?.1 } else { rest.split_to(limit) };
+        let kind = match content {
+            Content::Snapshot { .. } => FrameKind::Snapshot { is_last },
+            Content::Subscribe { .. } => FrameKind::Subscribe,
+            Content::Unsubscribe => FrameKind::Unsubscribe,
+            Content::Chunk(Messages { label, .. }) => FrameKind::Chunk(label),
+            Content::Large(Messages { label, route, .. }) => FrameKind::Slice { label, route, is_last },
+        };
+        let length = payload.len() as u64;
+        queue.is_started = !is_last;
+        queue.bytes -= length;
+        if queue.entries.is_empty() {
+            self.queues.remove(&key);
+        }
+        if content.delays_leave() {
+            self.owed_bytes -= length;
+        }
+        if content.messages().is_some_and(|messages| messages.class.is_reply()) {
+            self.reply_bytes -= length;
+        }
+        Some(Frame { kind, payload, content, is_last })
+    }
+
+    /// Discards expired replies until the next frame is not one. Returns the number of their entries.
+    pub(super) fn expire_next(&mut self, now: Time) -> u64 {
+        let mut count = 0;
+        while self.reply_bytes > 0
+            && let Some(&key) = self.turns.front()
+        {
+            count += self.expire(key, now);
+            if self.queues.contains_key(&key) {
+                break;
+            }
+            self.turns.pop_front();
+            self.sent_in_turn = 0;
+        }
+        count
+    }
+
+    /// Like [`Scheduler::expire_next`], for all queues.
+    pub(super) fn expire_all(&mut self, now: Time) -> u64 {
+        if self.reply_bytes == 0 {
+            return 0;
+        }
+        let mut turns = core::mem::take(&mut self.turns);
+        let count = turns.iter().map(|key| self.expire(*key, now)).sum();
+        turns.retain(|key| self.queues.contains_key(key));
+        self.turns = turns;
+        count
+    }
+
+    fn expire(&mut self, key: Option<RouteHash>, now: Time) -> u64 {
+        let mut count = 0;
+        while let Some(queue) = self.queues.get(&key)
+            && let Some(messages) = queue.first_messages().filter(|m| m.class.has_expired(now))
+        {
+            if queue.is_started {
+                self.abandoned.push(messages.route);
+            }
+            self.take(key, usize::MAX);
+            count += 1;
+        }
+        count
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.turns.is_empty()
     }
 
-    /// Returns the unsent bytes of messages.
-    pub(super) fn message_bytes(&self) -> u64 {
-        self.message_bytes
+    /// Returns the unsent bytes that [delay a leave](Class::delays_leave).
+    pub(super) fn owed_bytes(&self) -> u64 {
+        self.owed_bytes
+    }
+
+    pub(super) fn reply_bytes(&self) -> u64 {
+        self.reply_bytes
+    }
+
+    /// Returns each route of replies with its unsent bytes.
+    pub(super) fn replies(&self) -> impl Iterator<Item = (RouteHash, u64)> {
+        self.queues.values().filter_map(|queue| {
+            let messages = queue.first_messages().filter(|messages| messages.class.is_reply())?;
+            Some((messages.route, queue.bytes))
+        })
+    }
+
+    pub(super) fn bytes_of(&self, route: RouteHash) -> u64 {
+        self.queues.get(&Some(route)).map_or(0, |queue| queue.bytes)
+    }
+
+    /// Returns the lowest position of a topic's unsent message.
+    pub(super) fn earliest_position(&self) -> Option<u64> {
+        let firsts = self.queues.values().filter_map(Queue::first_messages);
+        firsts.filter(|messages| messages.class == Class::Topic).map(|m| m.position).min()
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         check.total(self.turns.len(), self.queues.len(), "queues that take turns");
-        let messages = self.queues.range(Some(0)..).flat_map(|(_, queue)| queue);
-        let bytes = messages.map(|(_, payload)| payload.len() as u64).sum();
-        check.total(self.message_bytes, bytes, "unsent bytes");
+        let mut owed = 0;
+        let mut replies = 0;
+        for queue in self.queues.values() {
+            let mut bytes = 0;
+            for (content, payload) in &queue.entries {
+                let length = payload.len() as u64;
+                bytes += length;
+                if content.delays_leave() {
+                    owed += length;
+                }
+                if content.messages().is_some_and(|messages| messages.class.is_reply()) {
+                    replies += length;
+                }
+            }
+            check.total(queue.bytes, bytes, "unsent bytes of a route");
+        }
+        check.total(self.owed_bytes, owed, "unsent bytes");
+        check.total(self.reply_bytes, replies, "unsent bytes of replies");
         if check.is_at_rest() {
             check.empty(self.queues.len(), "queues of unsent frames");
         }
@@ -126,26 +283,58 @@ impl Scheduler {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::message::CallRole;
     use alloc::vec;
-    use alloc::vec::Vec;
+
+    fn messages(route: RouteHash, position: u64) -> Messages {
+        Messages { route, position, ..Messages::default() }
+    }
+
+    /// Returns the route, or 0, and the length of each frame.
+    fn drain(scheduler: &mut Scheduler) -> Vec<(RouteHash, usize)> {
+        let frames = core::iter::from_fn(|| scheduler.pop(1_000));
+        frames.map(|frame| (frame.content.messages().map_or(0, |m| m.route), frame.payload.len())).collect()
+    }
 
     #[test]
     fn routes_take_turns_by_bytes() {
         let mut scheduler = Scheduler::default();
-        scheduler.push(Content::Large(1), vec![0; 2_500].into());
-        for _ in 0..6 {
-            scheduler.push(Content::Chunk(2), vec![0; 200].into());
+        scheduler.push(Content::Large(messages(1, 1)), vec![0; 2_500].into());
+        for position in 2..8 {
+            scheduler.push(Content::Chunk(messages(2, position)), vec![0; 200].into());
         }
         scheduler.push(Content::Subscribe { version: 9 }, vec![0; 1_008].into());
-        let frames: Vec<_> = core::iter::from_fn(|| scheduler.pop(1_000))
-            .map(|frame| (frame.kind, frame.payload.len(), frame.version))
-            .collect();
-        let slice = |len, is_last| (FrameKind::Slice { route: 1, is_last }, len, 0);
-        let chunk = (FrameKind::Chunk { route: 2 }, 200, 0);
-        let first_round =
-            [slice(1_000, false), chunk, chunk, chunk, (FrameKind::Subscribe, 1_000, 0)];
-        let second_round = [slice(1_000, false), chunk, chunk, chunk, (FrameKind::Subscribe, 8, 9)];
-        assert_eq!(frames, [&first_round[..], &second_round, &[slice(500, true)]].concat());
-        assert_eq!(scheduler.message_bytes(), 0);
+        let first_round = [(1, 1_000), (2, 200), (2, 200), (2, 200), (0, 1_000)];
+        let second_round = [(1, 1_000), (2, 200), (2, 200), (2, 200), (0, 8)];
+        assert_eq!(drain(&mut scheduler), [&first_round[..], &second_round, &[(1, 500)]].concat());
+        assert_eq!(scheduler.owed_bytes(), 0);
+    }
+
+    #[test]
+    fn barrier_follows_earlier_topics_and_delays_only_its_own() {
+        let mut scheduler = Scheduler::default();
+        scheduler.push(Content::Large(messages(1, 1)), vec![0; 2_500].into());
+        let barrier = Messages { is_barrier: true, ..messages(2, 2) };
+        scheduler.push(Content::Chunk(barrier), vec![0; 20].into());
+        scheduler.push(Content::Chunk(messages(3, 3)), vec![0; 30].into());
+        assert_eq!(drain(&mut scheduler), [(1, 1_000), (3, 30), (1, 1_000), (1, 500), (2, 20)]);
+    }
+
+    #[test]
+    fn expired_reply_is_abandoned_between_its_slices() {
+        let reply = |at| {
+            let class = Class::Call(CallRole::Reply { expires: Some(Time(at)) });
+            Content::Large(Messages { class, ..messages(1, 0) })
+        };
+        let mut scheduler = Scheduler::default();
+        for expires in [10, 10, 20] {
+            scheduler.push(reply(expires), vec![0; 1_500].into());
+        }
+        assert!(scheduler.pop(1_000).is_some());
+        assert_eq!(scheduler.expire_next(Time(9)), 0);
+        assert_eq!(scheduler.expire_next(Time(10)), 2);
+        assert_eq!(scheduler.abandoned, [1]);
+        assert_eq!(drain(&mut scheduler), [(1, 1_000), (1, 500)]);
+        assert_eq!(scheduler.reply_bytes(), 0);
     }
 }

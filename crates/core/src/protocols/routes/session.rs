@@ -6,17 +6,19 @@
 use super::accounts::Accounts;
 use super::interest::{OwnInterest, PeerInterest};
 use super::queue_limit::{MIN_LIMIT, QueueLimit};
-use super::scheduler::{Content, Scheduler};
+use super::scheduler::{Content, Messages, Scheduler};
+use super::stalls::Stall;
+use super::target::reply_route;
 use super::windows::{RESERVE_PER_ROUTE, Windows};
-use super::{CHECK, MessagesMissed, REPORT, SEND, cost_of};
+use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of};
 use crate::wire::route::Route;
 use crate::wire::session::{
-    CREDIT_LEN, FrameKind, RouteHash, SessionFrame, SessionId, write_credits,
+    CREDIT_LEN, FrameKind, HASH_LEN, RouteHash, SessionFrame, SessionId, write_credits, write_hashes,
 };
 use crate::wire::{self, Body, Extension};
 use crate::{Cx, Time, Uuid};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -24,20 +26,22 @@ use core::time::Duration;
 /// The time without a report after which the first ping is sent. It doubles up to the maximum.
 const MIN_PING_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(8);
+/// How long a notice of full windows is valid. The peer repeats it every second.
+const BLOCKED_NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 
 /// A frame that the peer has not confirmed.
 #[derive(Debug)]
 struct Unconfirmed {
     number: u64,
     cost: u64,
-    kind: FrameKind,
-    /// See [`Frame::version`](super::scheduler::Frame).
-    version: u64,
+    /// The entry of the scheduler that it is a part of.
+    content: Option<Content>,
+    is_last: bool,
 }
 
 impl Unconfirmed {
-    fn has_messages(&self) -> bool {
-        matches!(self.kind, FrameKind::Chunk { .. } | FrameKind::Slice { .. })
+    fn messages(&self) -> Option<&Messages> {
+        self.content.as_ref()?.messages()
     }
 }
 
@@ -73,6 +77,18 @@ pub(super) struct Session {
     in_flight: u64,
     queue_limit: QueueLimit,
     ping: Ping,
+    /// The number of the last ping, or 0.
+    last_ping: u64,
+    /// The windows for which messages waited at the last check.
+    stalls: BTreeMap<RouteHash, Stall>,
+    /// When the peer last returned any credit.
+    last_credit: Time,
+    pub(super) next_exclusion: Time,
+    /// The full windows that the peer is to be told. It is empty once they are sent, and `None` if none were
+    /// full at the last check or since.
+    pub(super) blocked_notice: Option<Vec<RouteHash>>,
+    /// The routes of replies whose backlog has been reported as full.
+    full_replies: BTreeSet<RouteHash>,
     /// The version of this member's interest that the peer has confirmed, or 0.
     pub(super) confirmed_version: u64,
     /// Whether a subscribe has given up on the peer, and no report has arrived since.
@@ -90,6 +106,8 @@ pub(super) struct Session {
     /// Whether the peer waits for a report.
     pub(super) is_report_requested: bool,
     pub(super) accounts: Accounts,
+    /// The windows at this member that the peer has reported as full, and when that notice expires.
+    pub(super) peer_blocked_on: Option<(Vec<RouteHash>, Time)>,
     /// The slices of each route's incomplete message.
     pub(super) partial_messages: BTreeMap<RouteHash, Vec<u8>>,
 }
@@ -111,6 +129,13 @@ impl Session {
             in_flight: 0,
             queue_limit: QueueLimit::default(),
             ping: Ping::Idle,
+            last_ping: 0,
+            stalls: BTreeMap::new(),
+            last_credit: Time::ZERO,
+            next_exclusion: Time::ZERO,
+            blocked_notice: None,
+            full_replies: BTreeSet::new(),
+            peer_blocked_on: None,
             confirmed_version: 0,
             is_silent: false,
             late_subscribes: BTreeMap::new(),
@@ -125,77 +150,174 @@ impl Session {
 
     /// Takes over the obligations of the session that this one replaces.
     pub(super) fn succeed(&mut self, previous: Self) {
-        self.has_lost_messages |=
-            previous.has_lost_messages || previous.unconfirmed_message_bytes() > 0;
+        self.has_lost_messages |= previous.may_lack_topics_before(u64::MAX);
+        self.full_replies = previous.full_replies;
         self.may_lack_messages |= previous.may_lack_messages;
         self.is_silent = previous.is_silent;
         self.late_subscribes = previous.late_subscribes;
     }
 
-    /// Returns whether the peer wants `route`, and has no room for a message of `cost` bytes.
-    pub(super) fn blocks(&self, route: RouteHash, cost: u64) -> bool {
-        self.interest.wants(route) && !self.windows.fits(route, cost)
+    /// Ends the session with a peer that has left.
+    pub(super) fn end(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        self.report_late_subscribes(peer, u64::MAX, cx);
+        self.scheduler = Scheduler::default();
+        self.report_reply_backlogs(peer, cx);
+        cx.watch_unsent(peer, None);
     }
 
-    /// Returns the bytes of the admitted messages that the peer may lack.
-    pub(super) fn unconfirmed_message_bytes(&self) -> u64 {
-        let sent = self.unconfirmed.iter().filter(|frame| frame.has_messages());
-        self.scheduler.message_bytes() + sent.map(|frame| frame.cost).sum::<u64>()
+    /// Returns whether the peer may lack a topic's message below `position`, without knowing that.
+    pub(super) fn may_lack_topics_before(&self, position: u64) -> bool {
+        self.has_lost_messages
+            || self.scheduler.earliest_position().is_some_and(|earliest| earliest < position)
+            || self.unconfirmed.iter().filter_map(Unconfirmed::messages).any(|m| m.precedes(position))
     }
 
-    /// Sends the frames that are due, and returns their number.
-    pub(super) fn send(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> u64 {
+    /// Returns the bytes that delay a leave, and whose arrival the peer has not confirmed.
+    pub(super) fn owed_bytes(&self) -> u64 {
+        let owed = self.unconfirmed.iter().filter(|frame| frame.content.is_some_and(|c| c.delays_leave()));
+        self.scheduler.owed_bytes() + owed.map(|frame| frame.cost).sum::<u64>()
+    }
+
+    /// Sends the frames that are due. Returns their number, and that of the replies that have expired.
+    pub(super) fn send(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> (u64, u64) {
         let before = self.sent;
         if self.sent == 0 {
+            self.unconfirmed.push_back(Unconfirmed { number: 0, cost: 0, content: None, is_last: true });
             let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
-            self.send_awaited(peer, open, Bytes::new(), 0, cx);
+            self.send_frame(peer, open, Bytes::new(), cx);
         }
         while self.is_report_urgent() {
             self.send_report(peer, frame_len, cx);
         }
         if let Ping::Due { next, interval } = self.ping {
             self.ping = Ping::At { time: next, interval };
-            self.send_frame(peer, FrameKind::Ping, Bytes::new(), cx);
+            self.send_ping(peer, cx);
         }
+        if let Some(windows) = self.blocked_notice.as_mut().filter(|windows| !windows.is_empty()) {
+            let hashes = write_hashes(core::mem::take(windows).into_iter().take(frame_len / HASH_LEN));
+            self.send_frame(peer, FrameKind::Blocked, hashes, cx);
+        }
+        let mut expired = 0;
         if !self.scheduler.is_empty() {
-            self.release(peer, frame_len, cx);
+            expired = self.release(peer, frame_len, cx);
         }
-        self.sent - before
+        self.send_abandoned(peer, cx);
+        if self.scheduler.reply_bytes() > self.max_credits || !self.full_replies.is_empty() {
+            self.report_reply_backlogs(peer, cx);
+        }
+        (self.sent - before, expired)
     }
 
-    /// Sends frames of the scheduler while the transport's queue is short.
-    fn release(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) {
+    fn send_ping(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        self.last_ping = self.sent;
+        self.send_frame(peer, FrameKind::Ping, Bytes::new(), cx);
+    }
+
+    /// Sends a ping, unless no frame is unconfirmed or an earlier ping will confirm some.
+    pub(super) fn request_report(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        if self.unconfirmed.front().is_some_and(|oldest| oldest.number > self.last_ping) {
+            self.send_ping(peer, cx);
+        }
+    }
+
+    fn send_abandoned(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        while let Some(route) = self.scheduler.abandoned.pop() {
+            self.send_frame(peer, FrameKind::Abandon { route }, Bytes::new(), cx);
+        }
+    }
+
+    /// Reports the methods whose unsent replies have exceeded `max_credits`, or have fallen to half of it.
+    #[inline(never)]
+    fn report_reply_backlogs(&mut self, caller: Uuid, cx: &mut Cx<'_>) {
+        let report = |route, is_full, cx: &mut Cx<'_>| {
+            ReplyBacklog { caller, method: reply_route(route), is_full }.notify(cx);
+        };
+        self.full_replies.retain(|route| {
+            let is_full = self.scheduler.bytes_of(*route) > self.max_credits / 2;
+            if !is_full {
+                report(*route, false, cx);
+            }
+            is_full
+        });
+        if self.scheduler.reply_bytes() <= self.max_credits {
+            return;
+        }
+        for (route, bytes) in self.scheduler.replies() {
+            if bytes > self.max_credits && self.full_replies.insert(route) {
+                report(route, true, cx);
+            }
+        }
+    }
+
+    /// Applies the credit that the peer has returned. Even none shows that its readers progress.
+    pub(super) fn credit(&mut self, window: RouteHash, bytes: u64, now: Time) {
+        self.windows.credit(window, bytes);
+        self.last_credit = now;
+        if let Some(stall) = self.stalls.get_mut(&window) {
+            stall.since = now;
+        }
+    }
+
+    /// Replaces the windows for which messages wait. Returns whether one has exceeded its limit.
+    pub(super) fn review_stalls(&mut self, mut stalls: BTreeMap<RouteHash, Stall>, now: Time) -> bool {
+        for (window, stall) in &mut stalls {
+            if let Some(earlier) = self.stalls.get(window) {
+                stall.since = earlier.since;
+            }
+            // Such a window waits for the credit of other routes.
+            if self.windows.is_idle(*window) {
+                stall.since = stall.since.max(self.last_credit);
+            }
+        }
+        self.stalls = stalls;
+        let mut full: Vec<RouteHash> = self.stalls.keys().copied().collect();
+        full.extend(self.windows.full_routes().filter(|window| !self.stalls.contains_key(window)));
+        // A peer that answers no ping is not sent ever more frames.
+        if !matches!(self.ping, Ping::At { interval, .. } if interval > MIN_PING_INTERVAL) {
+            self.blocked_notice = Some(full).filter(|full| !full.is_empty());
+        }
+        self.peer_blocked_on.take_if(|(_, expires)| *expires <= now);
+        self.stalls.values().any(|stall| stall.limit.is_some_and(|limit| now.since(stall.since) >= limit))
+    }
+
+    /// Records the peer's notice of full windows.
+    pub(super) fn note_peer_blocked(&mut self, windows: Vec<RouteHash>, now: Time) {
+        self.peer_blocked_on = Some((windows, now + BLOCKED_NOTICE_LIFETIME));
+        self.expedite_report();
+    }
+
+    /// Returns whether the periodic check has anything to do.
+    pub(super) fn needs_check(&self) -> bool {
+        self.awaits_report() || self.peer_blocked_on.is_some() || self.blocked_notice.is_some()
+    }
+
+    /// Sends frames of the scheduler while the transport's queue is short. Returns the number of replies that
+    /// have expired.
+    fn release(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> u64 {
         let unsent = cx.unsent_to(peer);
         let room = self.queue_limit.room(unsent, cx.now);
         let before = self.in_flight;
         let limit = (before + room).clamp(self.min_in_flight(), self.max_credits);
-        while self.in_flight < limit
-            && let Some(frame) = self.scheduler.pop(frame_len)
-        {
-            self.send_awaited(peer, frame.kind, frame.payload, frame.version, cx);
+        let mut expired = 0;
+        while self.in_flight < limit {
+            expired += self.scheduler.expire_next(cx.now);
+            self.send_abandoned(peer, cx);
+            let Some(frame) = self.scheduler.pop(frame_len) else { break };
+            let cost = cost_of(frame.payload.len());
+            let (content, is_last) = (Some(frame.content), frame.is_last);
+            self.unconfirmed.push_back(Unconfirmed { number: self.sent, cost, content, is_last });
+            self.in_flight += cost;
+            self.send_frame(peer, frame.kind, frame.payload, cx);
         }
         let released = self.in_flight - before;
         self.queue_limit.record_release(released);
         cx.watch_unsent(peer, Some(unsent + released));
+        expired
     }
 
     /// Returns the bytes that may be in flight even if other traffic fills the transport's queue.
     fn min_in_flight(&self) -> u64 {
         MIN_LIMIT.min(self.max_credits)
-    }
-
-    fn send_awaited(
-        &mut self,
-        peer: Uuid,
-        kind: FrameKind,
-        payload: Bytes,
-        version: u64,
-        cx: &mut Cx<'_>,
-    ) {
-        let cost = cost_of(payload.len());
-        self.unconfirmed.push_back(Unconfirmed { number: self.sent, cost, kind, version });
-        self.in_flight += cost;
-        self.send_frame(peer, kind, payload, cx);
     }
 
     fn send_frame(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) {
@@ -210,12 +332,12 @@ impl Session {
         let credits = core::iter::from_fn(|| self.accounts.take_credit());
         let credits = write_credits(credits.take(frame_len / CREDIT_LEN));
         self.unreported = 0;
-        self.is_report_requested = self.accounts.unreturned() > 0;
+        self.is_report_requested = self.accounts.has_credit();
         self.send_frame(peer, FrameKind::Report { received: self.received }, credits, cx);
     }
 
     pub(super) fn has_report(&self) -> bool {
-        self.unreported > 0 || self.accounts.unreturned() > 0
+        self.unreported > 0 || self.accounts.has_credit()
     }
 
     /// Returns whether the peer may be waiting for the next report.
@@ -257,7 +379,11 @@ impl Session {
         for frame in self.unconfirmed.drain(..confirmed) {
             self.has_lost_messages = false;
             self.in_flight -= frame.cost;
-            self.confirmed_version = self.confirmed_version.max(frame.version);
+            if let Some(Content::Snapshot { version } | Content::Subscribe { version }) = frame.content
+                && frame.is_last
+            {
+                self.confirmed_version = self.confirmed_version.max(version);
+            }
         }
         if self.in_flight == 0 {
             cx.watch_unsent(peer, None);
@@ -288,6 +414,7 @@ impl Session {
             check.empty(self.unconfirmed.len(), "unconfirmed frames");
             check.empty(self.partial_messages.len(), "partial messages");
             check.empty(self.late_subscribes.len(), "late subscribes");
+            check.empty(self.full_replies.len(), "full backlogs of replies");
             let is_known = !matches!(self.interest, PeerInterest::Incomplete(_));
             check.require(is_known, "the interest of every peer is known");
         }

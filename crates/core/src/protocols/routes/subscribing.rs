@@ -3,9 +3,10 @@
 //! A silent peer delays a subscribe only once. The subscribe then completes without it, and gets a gap when
 //! that peer confirms or is removed.
 
+use super::interest::HAS_PREFIXES;
 use super::scheduler::Content;
 use super::{ANNOUNCE, Routes, SUBSCRIBE, hash_of};
-use crate::wire::route::Route;
+use crate::wire::route::{Route, RouteKind, prefixes};
 use crate::{Cx, OpId, SendRefusal, SendToken, Time, Withdrawal};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -26,11 +27,17 @@ pub(super) struct PendingSubscribe {
 impl Routes {
     pub(super) fn subscribe(&mut self, route: &Route, cx: &mut Cx<'_>) {
         self.interest.subscribe(hash_of(route.key()));
+        if route.is(RouteKind::Prefix) {
+            self.interest.subscribe(HAS_PREFIXES);
+        }
         self.schedule_announcement(cx);
     }
 
     pub(super) fn unsubscribe(&mut self, route: &Route, cx: &mut Cx<'_>) {
         self.interest.unsubscribe(hash_of(route.key()), cx.now);
+        if route.is(RouteKind::Prefix) {
+            self.interest.unsubscribe(HAS_PREFIXES, cx.now);
+        }
         self.schedule_announcement(cx);
     }
 
@@ -60,7 +67,7 @@ impl Routes {
     pub(super) fn await_interest(&mut self, route: Option<&Route>, op: OpId, cx: &mut Cx<'_>) {
         let newest = self.interest.newest_entry_version();
         let version = match route {
-            Some(route) => self.interest.version_of(hash_of(route.key())).unwrap_or(0),
+            Some(route) => self.first_version_with(route).unwrap_or(0),
             None => newest,
         };
         let token = cx.app_token(op);
@@ -72,6 +79,13 @@ impl Routes {
         // Waiting for the newest entry keeps the queue in the order of completion.
         self.subscribes.push_back(PendingSubscribe { version: newest, ..subscribe });
         cx.arm_if_idle(SUBSCRIBE, deadline);
+    }
+
+    /// Returns the earliest version of an entry that covers `route`.
+    fn first_version_with(&self, route: &Route) -> Option<u64> {
+        let prefixes = prefixes(route.key()).map(|prefix| hash_of(&prefix.key()));
+        let entries = prefixes.chain([hash_of(route.key())]);
+        entries.filter_map(|entry| self.interest.version_of(entry)).min()
     }
 
     /// Returns the version that all peers have confirmed, except for the silent ones.

@@ -8,7 +8,7 @@ use crate::testing::test_stack::TestStack;
 use crate::types::capabilities::{DIRECT_ROUTES, tagged};
 use crate::types::send::SendRequest;
 use crate::wire::route::{RouteFrame, RouteKind};
-use crate::wire::session::{FrameKind, SessionFrame};
+use crate::wire::session::{FrameKind, Label, SessionFrame};
 use crate::wire::{self, Body, Extension, Frame, FrameBody, Version};
 use crate::{Command, OpId, OpResult, SendRefusal, View};
 use alloc::boxed::Box;
@@ -53,7 +53,7 @@ struct Members {
 impl Members {
     fn new(count: u64) -> Self {
         let start = |n: u64| {
-            let routes = Routes::new(RoutesConfig { max_credits: ByteSize(MAX_CREDITS) });
+            let routes = Routes::new(RoutesConfig { max_credits: ByteSize(MAX_CREDITS), ..RoutesConfig::default() });
             let admission = Admission::new(AdmissionConfig::default());
             let layers: Vec<Box<dyn Protocol>> = vec![Box::new(routes), Box::new(admission)];
             TestStack::without_top_probe(n, tagged(n << 32, n, DIRECT_ROUTES), layers)
@@ -328,10 +328,12 @@ fn peer_with_an_unknown_or_huge_table_wants_every_route() {
 
 #[test]
 fn malformed_frame_resets_the_session_and_delivers_nothing() {
-    let payloads: [(FrameKind, &[u8]); 5] = [
-        (FrameKind::Chunk { route: 1 }, &[0xff, 0xff, 1]),
-        (FrameKind::Chunk { route: 1 }, &[0, 1, 1]),
-        (FrameKind::Slice { route: 1, is_last: true }, b"raw"),
+    let payloads: [(FrameKind, &[u8]); 7] = [
+        (FrameKind::Chunk(Label::default()), &[0xff, 0xff, 1]),
+        (FrameKind::Chunk(Label::default()), &[0, 1, 1]),
+        (FrameKind::Blocked, &[1]),
+        (FrameKind::Abandon { route: 1 }, &[]),
+        (FrameKind::Slice { label: Label::default(), route: 1, is_last: true }, b"raw"),
         (FrameKind::Subscribe, &[1; 9]),
         (FrameKind::Report { received: u64::MAX }, &[1; 8]),
     ];

@@ -81,6 +81,19 @@ impl Windows {
         }
     }
 
+    pub(super) fn is_idle(&self, route: RouteHash) -> bool {
+        !self.routes.contains_key(&route)
+    }
+
+    /// Returns the routes that have filled their share, and so refuse a publisher that does not wait.
+    pub(super) fn full_routes(&self) -> impl Iterator<Item = RouteHash> {
+        let reserve = RESERVE_PER_ROUTE.min(self.max_credits / 8);
+        let is_full = move |(route, window): &(&RouteHash, &Window)| {
+            !window.is_oversized && window.outstanding > reserve && self.room(**route) < reserve
+        };
+        self.routes.iter().filter(is_full).map(|(route, _)| *route)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.routes.is_empty()
     }

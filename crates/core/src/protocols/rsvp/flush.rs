@@ -11,6 +11,9 @@
 //! sequence number. With total order that is a seqno of the sequencer, so the reply includes the
 //! sequencer's position.
 //!
+//! Direct topics have no seqnos. A member replies in the first phase only when their addressees have confirmed
+//! the arrival of its earlier messages, so the second phase finds those among the unconsumed ones.
+//!
 //! A JGroups member, or one without RSVP, does not take part. The flush covers those of its messages
 //! that some participant had received when it replied. It counts as done once every rgroups sender has
 //! its receipt for the target. A JGroups sender collects no receipts, so if it is the
@@ -48,7 +51,7 @@ pub(super) struct Flushes {
     /// The flushes that this member started, by number.
     started: BTreeMap<u64, Flush>,
     /// Pending first-phase requests, by caller and flush number.
-    seqno_requests: BTreeMap<(Uuid, u64), ReplyCondition>,
+    seqno_requests: BTreeMap<(Uuid, u64), SeqnoRequest>,
     /// Pending second-phase requests.
     targets: BTreeMap<(Uuid, u64), Target>,
     /// The number of the last flush that this member started.
@@ -197,6 +200,14 @@ fn takes_part(member: Uuid, cx: &Cx<'_>) -> bool {
     member == cx.local() || capabilities::flushes(member)
 }
 
+/// A pending first-phase request.
+#[derive(Clone, Copy, Debug)]
+struct SeqnoRequest {
+    condition: ReplyCondition,
+    /// Whether the reply also waits for the accepted direct messages that have no addressees yet.
+    covers_unaddressed: bool,
+}
+
 /// The condition that a first-phase reply waits for.
 #[derive(Clone, Copy, Debug)]
 enum ReplyCondition {
@@ -209,6 +220,8 @@ enum ReplyCondition {
     /// Waits until all accepted multicasts with a lower local serial number than this have left the
     /// send queues and been assigned sequence numbers.
     AwaitingSeqnos(u64),
+    /// Waits until the messages of direct topics below this position have arrived.
+    AwaitingArrivals(u64),
 }
 
 /// A pending second-phase request.
@@ -281,9 +294,9 @@ impl Rsvp {
         let unreplied = awaited.iter().copied().filter(|m| takes_part(*m, cx)).collect();
         // Administrative members take part in the first phase, as senders or as the sequencer.
         awaited.retain(|m| capabilities::is_visible_to(*m, local));
-        self.flushes
-            .seqno_requests
-            .insert((local, number), ReplyCondition::AwaitingSeqnos(submissions(cx).0));
+        let condition = ReplyCondition::AwaitingSeqnos(submissions(cx).0);
+        let request = SeqnoRequest { condition, covers_unaddressed: awaits_consumption };
+        self.flushes.seqno_requests.insert((local, number), request);
         let flush = Flush {
             op,
             token: cx.app_token(op),
@@ -309,8 +322,8 @@ impl Rsvp {
             return;
         }
         let (next_serial, backlog) = submissions(cx);
-        let is_ready = |_: &(Uuid, u64), condition: &mut ReplyCondition| loop {
-            *condition = match *condition {
+        let is_ready = |_: &(Uuid, u64), request: &mut SeqnoRequest| loop {
+            request.condition = match request.condition {
                 ReplyCondition::Received => ReplyCondition::Submitting(backlog.accepted),
                 ReplyCondition::Submitting(count) if backlog.submitted < count => return false,
                 ReplyCondition::Submitting(_) => ReplyCondition::AwaitingSeqnos(next_serial),
@@ -318,11 +331,26 @@ impl Rsvp {
                     let earlier =
                         Filter { dest: None, before, paths: Paths::All, accepted_only: true };
                     let above = cx.ask_above(|reply| Query::Queued(earlier, reply)).is_some();
-                    return !above && !earlier.matches_below(cx);
+                    if above || earlier.matches_below(cx) {
+                        return false;
+                    }
+                    let before = if request.covers_unaddressed { before } else { 0 };
+                    match cx.ask_below(|reply| Query::DirectPosition(before, reply)) {
+                        Some(Some(position)) => ReplyCondition::AwaitingArrivals(position),
+                        Some(None) => return false,
+                        None => return true,
+                    }
+                }
+                ReplyCondition::AwaitingArrivals(position) => {
+                    return cx.ask_below(|reply| Query::DirectArrived(position, reply)) != Some(false);
                 }
             };
         };
         let ready = remove_if(&mut self.flushes.seqno_requests, is_ready);
+        let mut pending = self.flushes.seqno_requests.values();
+        if pending.any(|request| matches!(request.condition, ReplyCondition::AwaitingArrivals(_))) {
+            cx.raise(Dir::Down, AckEvent::ConfirmDirect);
+        }
         for ((caller, number), _) in ready {
             let streams = Self::last_seqnos(cx);
             let last = cx.ask_below(|reply| Query::LastOrdered(reply));
@@ -366,7 +394,12 @@ impl Rsvp {
                 requests.extend(flush.addressees.silent().map(|m| (m, number, step.clone())));
             } else {
                 let others = flush.unreplied.iter().filter(|m| **m != cx.local());
-                requests.extend(others.map(|m| (*m, number, FlushStep::RequestSeqnos)));
+                let step = if flush.awaits_consumption {
+                    FlushStep::RequestSeqnos
+                } else {
+                    FlushStep::RequestSentSeqnos
+                };
+                requests.extend(others.map(|m| (*m, number, step.clone())));
             }
         }
         for (to, number, step) in requests {
@@ -409,13 +442,14 @@ impl Rsvp {
             return;
         }
         match step {
-            FlushStep::RequestSeqnos
-                if self.flushes.seqno_requests.contains_key(&(from, number)) => {}
-            FlushStep::RequestSeqnos => insert_bounded(
-                &mut self.flushes.seqno_requests,
-                (from, number),
-                ReplyCondition::Received,
-            ),
+            FlushStep::RequestSeqnos | FlushStep::RequestSentSeqnos => {
+                let requests = &mut self.flushes.seqno_requests;
+                if !requests.contains_key(&(from, number)) {
+                    let covers_unaddressed = *step == FlushStep::RequestSeqnos;
+                    let request = SeqnoRequest { condition: ReplyCondition::Received, covers_unaddressed };
+                    insert_bounded(requests, (from, number), request);
+                }
+            }
             FlushStep::LastSeqnos(sent) => self.handle_sent(number, from, sent, cx),
             FlushStep::AwaitTarget(target) => self.await_target(from, number, target, true, cx),
             FlushStep::AwaitDelivery(target) => self.await_target(from, number, target, false, cx),

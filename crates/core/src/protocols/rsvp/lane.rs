@@ -10,7 +10,7 @@ use crate::types::route::named_route;
 use crate::types::signature::fnv1a;
 use crate::wire::envelope::AckEntry;
 use crate::wire::route::{RouteFrame, RouteKind, same_route_len};
-use crate::wire::{Address, Flags};
+use crate::wire::{Address, Flags, Hints};
 use crate::{Cx, Message, MessageRun, RunFlow};
 
 /// The messages of one source on one route.
@@ -59,7 +59,7 @@ impl Lane {
             Some(RouteKind::Raw) => Some(Self::raw(source)),
             Some(RouteKind::Method) => Self::of_requests(source),
             Some(RouteKind::Control) => None,
-            Some(RouteKind::Topic | RouteKind::Fork) | None => {
+            Some(RouteKind::Topic | RouteKind::Fork | RouteKind::Prefix) | None => {
                 Some(Self { source, route: fnv1a(key) })
             }
         }
@@ -96,7 +96,7 @@ impl Rsvp {
         }
         let dest = m.dest.as_ref().and_then(Address::uuid);
         let stream = Stream { route: self.route_of(m, cx)?, dest };
-        self.ledger.record_sent(stream);
+        self.ledger.record_sent(stream, m.hints.contains(Hints::DIRECT));
         Some(stream)
     }
 
@@ -110,7 +110,7 @@ impl Rsvp {
                 _ => Some(Lane::raw(source)),
             };
             if let Some(lane) = lane {
-                self.ledger.record_sent(Stream { route: lane.route, dest: run.to() });
+                self.ledger.record_sent(Stream { route: lane.route, dest: run.to() }, run.is_direct);
             }
             rest = &rest[same_route_len(rest)..];
         }

@@ -9,6 +9,7 @@ use crate::types::capabilities::is_visible_to;
 use crate::types::incident::{Cause, Incident, Incidents, Scope};
 use crate::{PeerChange, SyncLevel, Uuid, VecMap, ViewChange};
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// The number of streams that are tracked exactly.
@@ -59,9 +60,33 @@ pub(super) struct Record {
     /// Every addressee has consumed them, or has reported its failure.
     consumed: u64,
     incidents: Incidents,
+    /// Set for a direct topic, whose messages do not go to all members.
+    audience: Option<Box<Audience>>,
+}
+
+/// The members that have got messages of a direct topic.
+#[derive(Clone, Debug, Default)]
+struct Audience {
+    /// When each was last an addressee. An entry is removed once that message is consumed.
+    last_addressed: VecMap<Uuid, u64>,
+    /// Any member may have got the messages up to here, because the ledger had forgotten the stream.
+    forgotten_until: u64,
 }
 
 impl Record {
+    /// Returns the audience, which makes this the record of a direct topic.
+    fn audience(&mut self) -> &mut Audience {
+        let forgotten_until = self.last_sent;
+        self.audience.get_or_insert_with(|| Box::new(Audience { forgotten_until, ..Audience::default() }))
+    }
+
+    /// Returns when the latest message that `member` is owed was sent.
+    fn last_sent_to(&self, member: Uuid, peer: &Peer) -> Option<u64> {
+        let Some(audience) = &self.audience else { return self.last_sent_since(peer.joined) };
+        let forgotten = Some(audience.forgotten_until).filter(|until| *until > peer.joined.time);
+        audience.last_addressed.get(&member).copied().max(forgotten)
+    }
+
     /// Extends the record, so that it errs towards failure for the stream of `other` too.
     pub(super) fn absorb(&mut self, other: &Self) {
         self.last_sent = self.last_sent.max(other.last_sent);
@@ -79,8 +104,8 @@ impl Record {
     }
 
     /// Returns the cause to report if `peer` leaves now.
-    fn cause_of_departure(&self, peer: &Peer) -> Option<Cause> {
-        let last_sent = self.last_sent_since(peer.joined)?;
+    fn cause_of_departure(&self, member: Uuid, peer: &Peer) -> Option<Cause> {
+        let last_sent = self.last_sent_to(member, peer)?;
         if last_sent <= self.consumed.max(peer.flushed) {
             None
         } else if last_sent <= self.arrived {
@@ -132,7 +157,7 @@ impl Change {
                 peer = Peer::default();
             }
             peer.flushed = peer.flushed.max(consumed.unwrap_or(0));
-            record.cause_of_departure(&peer)
+            record.cause_of_departure(member, &peer)
         };
         match self {
             Self::Departure(peer) => unconfirmed(peer),
@@ -201,10 +226,49 @@ impl Ledger {
 
     /// Records an outgoing message.
     #[inline]
-    pub(super) fn record_sent(&mut self, stream: Stream) {
+    pub(super) fn record_sent(&mut self, stream: Stream, is_direct: bool) {
         if self.latest != Some(stream) {
-            self.record(stream).last_sent = self.clock;
+            let now = self.clock;
+            let record = self.record(stream);
+            if is_direct && stream.dest.is_none() {
+                record.audience();
+            } else {
+                record.audience = None;
+            }
+            record.last_sent = now;
             self.latest = Some(stream);
+        }
+    }
+
+    /// Records that `members` get messages of a direct topic. `position` is that of a synchronous one.
+    pub(super) fn record_addressees(&mut self, route: u64, members: &[Uuid], position: Option<u64>) {
+        // A synchronous message follows all that were admitted before, although they may have later readings.
+        let at = position.unwrap_or(self.clock);
+        let record = self.record(Stream { route, dest: None });
+        let audience = record.audience();
+        for member in members {
+            audience.last_addressed.insert(*member, at);
+        }
+        record.last_sent = record.last_sent.max(at);
+    }
+
+    /// Returns the members that have not confirmed the consumption of all they got on a direct topic.
+    pub(super) fn unconfirmed_addressees(&self, route: u64) -> Vec<Uuid> {
+        let Some(record) = self.records.get(&Stream { route, dest: None }) else { return Vec::new() };
+        let is_unconfirmed = |(member, peer): &(&Uuid, &Peer)| {
+            record.last_sent_to(**member, peer) > Some(record.consumed.max(peer.flushed))
+        };
+        self.peers.iter().filter(is_unconfirmed).map(|(member, _)| *member).collect()
+    }
+
+    /// Records that `members` have consumed the messages of a direct topic up to `position`.
+    pub(super) fn confirm_addressees(&mut self, route: u64, members: impl Iterator<Item = Uuid>, position: u64) {
+        let Some(record) = self.records.get_mut(&Stream { route, dest: None }) else { return };
+        let last_addressed = &mut record.audience().last_addressed;
+        for member in members {
+            if last_addressed.get(&member).is_some_and(|at| *at <= position) {
+                last_addressed.remove(&member);
+            }
         }
     }
 
@@ -261,6 +325,9 @@ impl Ledger {
         record.arrived = record.arrived.max(position);
         if level == SyncLevel::OnDeliver {
             record.consumed = record.consumed.max(position);
+            if let Some(audience) = &mut record.audience {
+                audience.last_addressed.retain(|_, at| *at > position);
+            }
         }
     }
 
@@ -323,6 +390,9 @@ impl Ledger {
             self.apply(&changes, number, early);
             self.apply_to_flushes(&changes, number);
             self.records.retain(|stream, record| {
+                if let Some(audience) = &mut record.audience {
+                    audience.last_addressed.retain(|member, _| view.contains(*member));
+                }
                 stream.dest.is_none_or(|dest| view.contains(dest)) || !record.incidents.is_empty()
             });
         }
@@ -402,7 +472,7 @@ impl Ledger {
                     let others = self.arrivals.iter().filter(|(sender, _)| *sender != member);
                     let last_sent = others.map(|(_, at)| *at).fold(last_own, u64::max);
                     let record = Record { last_sent, admitted_in, ..self.flushes.clone() };
-                    record.cause_of_departure(&peer)
+                    record.cause_of_departure(member, &peer)
                 }
                 // This member cannot know whether the other side has sent anything.
                 Change::Separation(_) | Change::Return(_) => Some(Cause::Separated),
@@ -460,5 +530,5 @@ fn untracked_record(forgotten: &Option<ForgottenStreams>, stream: Stream) -> Rec
         return Record::default();
     };
     let applies = |i: &Incident| i.scope == stream.scope() && stream.reaches(i.member);
-    Record { incidents: record.incidents.filter(applies), ..*record }
+    Record { incidents: record.incidents.filter(applies), audience: None, ..*record }
 }

@@ -14,6 +14,7 @@ mod addressees;
 mod admissions;
 mod consumption;
 mod coverage;
+mod direct;
 mod flush;
 mod forgotten;
 mod jgroups;
@@ -30,7 +31,7 @@ mod waiting;
 
 use crate::stack::query::SendCapacity;
 use crate::types::small_map::SmallMap;
-use crate::wire::ProtId;
+use crate::wire::{Hints, ProtId};
 use crate::wire::envelope::AckProbe;
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
@@ -165,7 +166,9 @@ impl Protocol for Rsvp {
         if let Some(request) = asked {
             return self.begin(msg, request, cx);
         }
-        if let Some(Stream { route, dest: None }) = stream {
+        if let Some(Stream { route, dest: None }) = stream
+            && !msg.hints.contains(Hints::DIRECT)
+        {
             self.follow_multicast(msg, route, cx);
         }
         Flow::Pass
@@ -223,6 +226,14 @@ impl Protocol for Rsvp {
                 self.flush(*op, *until, *awaits_consumption, cx);
                 return Flow::Stop;
             }
+            (Dir::Up, Event::Ack(AckEvent::Addressed(addressed))) => {
+                self.record_addressees(addressed, cx);
+                return Flow::Stop;
+            }
+            (Dir::Up, &Event::Ack(AckEvent::SessionReset { peer, reunited_in, has_lost_messages })) => {
+                self.handle_session_reset(peer, reunited_in, has_lost_messages, cx);
+            }
+            (Dir::Up, Event::Ack(AckEvent::MissedDirect)) => self.flushes.note_failure(cx.group().members()),
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }
@@ -290,6 +301,7 @@ impl Protocol for Rsvp {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
+            Query::UnconfirmedAddressees(route, reply) => reply.send(self.ledger.unconfirmed_addressees(*route)),
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
             Query::SubsetBlockers(reply) if self.queued.len() >= MAX_QUEUED_COPIES => {
                 let oldest = self.queued.values().find_map(|copy| copy.dest);

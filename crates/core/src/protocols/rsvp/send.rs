@@ -5,7 +5,7 @@ use super::admissions::Origin;
 use super::jgroups::{RECEIPT, ShortId, uses_envelope};
 use super::ledger::Stream;
 use super::probes::SyncMulticast;
-use super::waiting::{PendingSync, Phase};
+use super::waiting::{Carrier, PendingSync, Phase};
 use super::{REMIND, Rsvp, lane};
 use crate::stack::app::SyncEnd;
 use crate::stack::size::first_fragment_len;
@@ -19,6 +19,7 @@ use crate::{
     AckEvent, AppEvent, Cx, Dir, Flow, Mark, Message, OpId, Query, SendRefusal, SendToken,
     SyncLevel, Time, TimerKey, Uuid,
 };
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -58,15 +59,20 @@ impl Rsvp {
     ) -> Flow {
         let SyncRequest { level, until, to } = request;
         let mut addressees = addressees_of(msg, to.as_deref(), cx);
-        let is_subset = to.is_some() && msg.is_multicast();
+        let is_direct = msg.hints.contains(Hints::DIRECT);
+        // ROUTES makes the copies of a direct message.
+        let is_subset = to.is_some() && msg.is_multicast() && !is_direct;
         let mut subset = Vec::new();
-        let mut multicast = None;
-        if is_subset {
+        let mut carrier = Carrier::Unicasts;
+        if is_direct {
+            carrier = Carrier::Direct { is_subset: to.is_some() };
+            msg.sync = to.is_some().then(|| Box::new(SyncRequest { level, until, to }));
+        } else if is_subset {
             // Some addressees may have left while the message was queued above.
             addressees.settle(Status::Left, |m| !cx.is_member(m));
             subset.extend(addressees.silent());
         } else if msg.is_multicast() {
-            multicast = Some(SyncMulticast::of(msg, self.streams.view(), cx));
+            carrier = Carrier::Multicast(SyncMulticast::of(msg, self.streams.view(), cx));
             if level != SyncLevel::OnReceive {
                 self.streams.add_other_stream_seqno(msg, cx);
             }
@@ -85,7 +91,7 @@ impl Rsvp {
         self.last_id += 1;
         let id = self.last_id;
         msg.headers.put_extension(Extension::AckRequest(AckRequest { id, level }));
-        let short_id = self.short_id_for(msg, addressees.members(), cx);
+        let short_id = if is_direct { None } else { self.short_id_for(msg, addressees.members(), cx) };
         if let Some(id) = short_id {
             self.with_short_id.insert(self.last_id);
             msg.headers.put(ProtId::RSVP, Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id }));
@@ -101,7 +107,7 @@ impl Rsvp {
         let repeat_at = cx.now + self.config.resend_interval;
         let route = self.route_of(msg, cx).unwrap_or(lane::RAW);
         for &member in &subset {
-            self.ledger.record_sent(Stream { route, dest: Some(member) });
+            self.ledger.record_sent(Stream { route, dest: Some(member) }, false);
         }
         let mut sync = PendingSync {
             phase,
@@ -110,7 +116,7 @@ impl Rsvp {
             level,
             until,
             repeat_at,
-            multicast,
+            carrier,
             route,
             position: self.ledger.tick(),
             incidents: Incidents::default(),
@@ -125,7 +131,7 @@ impl Rsvp {
 
         if !is_subset {
             let dest = msg.dest.as_ref().and_then(Address::uuid);
-            let origin = dest.is_none().then(|| Origin::new(route, cx));
+            let origin = (dest.is_none() && !is_direct).then(|| Origin::new(route, cx));
             let queued = QueuedCopy { id, short_id, dest, origin, caller: msg.token.take() };
             msg.token = Some(self.track(queued, op, cx));
             return Flow::Pass;
@@ -203,7 +209,7 @@ impl Rsvp {
             }
             return;
         }
-        if let Some(multicast) = self.syncs.get(&copy.id).and_then(|sync| sync.multicast) {
+        if let Some(multicast) = self.syncs.get(&copy.id).and_then(PendingSync::multicast) {
             self.jgroups.record_multicast(multicast, short_id, cx);
         }
         // A member that joined while a multicast was queued responds too, although it is not

@@ -29,7 +29,7 @@ pub(super) struct PendingSync {
     pub(super) until: Option<Time>,
     /// When the silent addressees are next reminded.
     pub(super) repeat_at: Time,
-    pub(super) multicast: Option<SyncMulticast>,
+    pub(super) carrier: Carrier,
     /// The hash of the route.
     pub(super) route: u64,
     /// The position of the message in the [`Ledger`].
@@ -37,6 +37,16 @@ pub(super) struct PendingSync {
     /// See [`SyncOutcome`].
     pub(super) incidents: Incidents,
     pub(super) accounted: Incidents,
+}
+
+/// How a synchronous message travels.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Carrier {
+    /// As a unicast to each addressee.
+    Unicasts,
+    Multicast(SyncMulticast),
+    /// On a [direct topic](super::direct), to all subscribers or to those among some members.
+    Direct { is_subset: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,19 +66,27 @@ impl PendingSync {
         matches!(self.phase, Phase::Queued { .. })
     }
 
+    pub(super) fn multicast(&self) -> Option<SyncMulticast> {
+        match self.carrier {
+            Carrier::Multicast(multicast) => Some(multicast),
+            Carrier::Unicasts | Carrier::Direct { .. } => None,
+        }
+    }
+
     fn op(&self) -> Option<OpId> {
         self.token.as_ref().and_then(SendToken::op)
     }
 
     /// Returns the stream in which the message travels to `member`.
     fn stream(&self, member: Uuid) -> Stream {
-        let dest = if self.multicast.is_some() { None } else { Some(member) };
+        let dest = matches!(self.carrier, Carrier::Unicasts).then_some(member);
         Stream { route: self.route, dest }
     }
 
     /// Returns the streams in which the message travels.
     fn streams(&self) -> impl Iterator<Item = Stream> + use<'_> {
-        let multicasts = self.multicast.map(|_| Stream { route: self.route, dest: None });
+        let is_multicast = !matches!(self.carrier, Carrier::Unicasts);
+        let multicasts = is_multicast.then_some(Stream { route: self.route, dest: None });
         let receivers = if multicasts.is_some() { &[] } else { self.addressees.members() };
         multicasts.into_iter().chain(receivers.iter().map(|member| self.stream(*member)))
     }
@@ -105,7 +123,10 @@ impl PendingSync {
         if self.level == SyncLevel::OnReceive {
             return;
         }
-        if end == SyncEnd::Complete {
+        let is_direct_subset = matches!(self.carrier, Carrier::Direct { is_subset: true });
+        if is_direct_subset && self.level == SyncLevel::OnDeliver {
+            ledger.confirm_addressees(self.route, self.addressees.answered(), self.position);
+        } else if end == SyncEnd::Complete && !is_direct_subset {
             self.streams().for_each(|stream| ledger.confirm(stream, self.position, self.level));
         }
         let incidents =
@@ -116,7 +137,8 @@ impl PendingSync {
                 && self.addressees.status(incident.member) == Some(Status::NotSubscribed)
         };
         let is_covered = |incident: &Incident| {
-            self.level == SyncLevel::OnDeliver || incident.cause != Cause::LeftUnread
+            let is_addressed = !is_direct_subset || self.addressees.status(incident.member).is_some();
+            is_addressed && (self.level == SyncLevel::OnDeliver || incident.cause != Cause::LeftUnread)
         };
         self.incidents =
             incidents.filter(|incident| is_covered(incident) && !is_harmless(incident));
@@ -125,7 +147,7 @@ impl PendingSync {
 
     /// Returns whether a probe could still show that a member has missed the message.
     fn may_be_missed(&self) -> bool {
-        self.multicast.is_some() && self.addressees.silent().any(capabilities::flushes)
+        self.multicast().is_some() && self.addressees.silent().any(capabilities::flushes)
     }
 }
 
@@ -287,11 +309,11 @@ impl Rsvp {
             };
             sync.repeat_at = cx.now + interval;
             let to: Vec<Uuid> = sync.addressees.silent().collect();
-            if sync.is_queued() || to.is_empty() {
+            if sync.is_queued() || to.is_empty() || matches!(sync.carrier, Carrier::Direct { .. }) {
                 continue;
             }
             let phase = sync.phase;
-            if let Some(multicast) = sync.multicast {
+            if let Some(multicast) = sync.multicast() {
                 self.probe(id, multicast, &to, cx);
             }
             if phase == Phase::Sent {
@@ -372,7 +394,7 @@ impl Rsvp {
         Some(sync)
     }
 
-    fn pending_ids(&self) -> Vec<u64> {
+    pub(super) fn pending_ids(&self) -> Vec<u64> {
         self.syncs.keys().copied().collect()
     }
 
@@ -418,7 +440,11 @@ impl Rsvp {
         self.jgroups.install(view);
         for id in self.pending_ids() {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };
-            if sync.multicast.is_none_or(|multicast| multicast.addressed_view != Some(view.id)) {
+            if matches!(sync.carrier, Carrier::Direct { .. }) {
+                // A reunion resets the session, which ends the wait if the message was sent before.
+                sync.addressees.settle(Status::Left, |m| view.previous.as_ref().is_some_and(|p| p.contains(m)) && !view.contains(m));
+                self.finish_if_complete(id, cx);
+            } else if sync.multicast().is_none_or(|multicast| multicast.addressed_view != Some(view.id)) {
                 sync.addressees.settle(Status::Left, |m| !view.keeps(m));
                 self.finish_if_complete(id, cx);
             } else {

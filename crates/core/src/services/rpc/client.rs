@@ -15,6 +15,8 @@ use super::{
     MemberResponse, SERVICE, Status, Unreachable, Wait, forms,
 };
 use crate::types::capabilities;
+use crate::types::message::CallRole;
+use crate::wire::session::RouteHash;
 use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
@@ -73,6 +75,8 @@ struct Pending {
     view: Option<ViewId>,
     /// The number of requests that flow control has neither admitted nor refused.
     unadmitted: usize,
+    /// The hash of the method's route, if the requests are direct messages.
+    direct_route: Option<RouteHash>,
 }
 
 #[derive(Debug)]
@@ -135,6 +139,7 @@ impl RpcClient {
             targets,
             view,
             unadmitted: 0,
+            direct_route: None,
         };
         for member in &self.draining {
             pending.refuse_for_drain(*member);
@@ -188,8 +193,20 @@ impl RpcClient {
         // A multicast also goes to draining targets, because it must keep its order with other multicasts.
         let targets = self.pending.get(&id).into_iter().flat_map(|pending| &pending.targets);
         let open: Members = targets.filter(|t| t.is_unresolved()).map(|t| t.member).collect();
+        let is_direct = payload_format == PayloadFormat::Rgroups
+            && open.iter().all(|to| super::is_direct(local, *to, call.flags));
+        let direct_route = is_direct.then(|| call.invocation.route_hash());
+        if let Some(pending) = self.pending.get_mut(&id) {
+            pending.direct_route = direct_route;
+        }
+        let role = if call.wait == Wait::None { CallRole::OneWay } else { CallRole::Request };
         let one = |(to, body): (&Uuid, Body)| {
-            self.request(id, call, wire::Message::unicast(*to, body), Some(*to), None, cx)
+            let unicast = wire::Message::unicast(*to, body);
+            let mut request = self.request(id, call, unicast, Some(*to), None, cx);
+            if let Some(method) = direct_route {
+                super::make_direct(&mut request, method, role);
+            }
+            request
         };
         open.iter().zip(core::iter::repeat_n(body, open.len())).map(one).collect()
     }
@@ -382,7 +399,15 @@ impl RpcClient {
         let Some(pending) = self.remove(id, cx) else { return false };
         if pending.payload_format == PayloadFormat::Rgroups && pending.wait != Wait::None {
             for target in pending.targets.iter().filter(|t| matches!(t.state, State::Sent)) {
-                Control::Cancel { id }.send(target.member, cx);
+                if !cx.is_member(target.member) {
+                    continue;
+                }
+                let mut cancellation = Message::from(Control::Cancel { id }.message(target.member));
+                // It must not overtake its request.
+                if let Some(method) = pending.direct_route {
+                    super::make_direct(&mut cancellation, method, CallRole::Cancellation);
+                }
+                cx.send_down(cancellation);
             }
         }
         self.counters.withdrawn += 1;

@@ -79,15 +79,18 @@ impl Control {
     /// Sends the message, unless `to` is not in the view. It does not delay a leave by itself.
     #[cold]
     pub(super) fn send(self, to: Uuid, cx: &mut Cx<'_>) {
-        if !cx.is_member(to) {
-            return;
+        if cx.is_member(to) {
+            cx.send_down(self.message(to));
         }
+    }
+
+    pub(super) fn message(self, to: Uuid) -> wire::Message {
         let header = correlator(CorrelatorKind::Request, 0, None);
         let mut message = wire::Message::unicast(to, self.write())
             .with_header(ProtId::REQUEST_CORRELATOR, header)
             .into_control();
         message.hints |= Hints::AWAITED;
-        cx.send_down(message);
+        message
     }
 }
 

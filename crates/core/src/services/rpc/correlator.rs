@@ -1,7 +1,7 @@
 //! The layer that matches RPC responses to requests (JGroups `RequestCorrelator`).
 //!
-//! It sits above admission, so requests wait in the same queues as all other messages and keep
-//! their order with them.
+//! It sits above admission. Unicast requests and responses between rgroups members are direct messages,
+//! which ROUTES queues by method. Other requests wait in the same queues as raw messages.
 
 use super::client::RpcClient;
 use super::control::Control;

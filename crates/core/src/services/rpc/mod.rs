@@ -22,8 +22,13 @@ pub(crate) mod server;
 #[cfg(test)]
 mod tests;
 
-use crate::wire::{Flags, Method, MethodCall, Value};
-use crate::{ServiceId, ServiceRequest, Time, Uuid};
+use crate::types::capabilities::has_direct_routes;
+use crate::types::message::{CallRole, DirectCall};
+use crate::wire::route::{Route, RouteKind};
+use crate::wire::session::RouteHash;
+use crate::wire::{Flags, Hints, Method, MethodCall, Value};
+use crate::{Message, ServiceId, ServiceRequest, Time, Uuid};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -43,6 +48,27 @@ pub const MAX_CALLS: usize = 16_384;
 pub const MAX_RUNNING: usize = 4_096;
 /// Like [`MAX_RUNNING`], in bytes. A single request is accepted regardless of its size.
 pub const MAX_RUNNING_BYTES: u64 = 64_000_000;
+
+/// Returns whether a unicast request with these flags travels through [ROUTES](crate::protocols::routes),
+/// provided that it has the rgroups format. The other flags ask to overtake what ROUTES would queue.
+#[must_use]
+pub fn is_direct(from: Uuid, to: Uuid, flags: Flags) -> bool {
+    has_direct_routes(from)
+        && has_direct_routes(to)
+        && !flags.intersects(Flags::OOB | Flags::NO_FC | Flags::NO_RELIABILITY)
+}
+
+/// Returns the route of a method that JGroups identifies by number.
+#[must_use]
+pub fn numbered_route(number: i16) -> Route {
+    Route::new(RouteKind::Method, &alloc::format!("rgroups.number {number}"))
+}
+
+/// Makes `message` a direct message of an RPC.
+fn make_direct(message: &mut Message, method: RouteHash, role: CallRole) {
+    message.hints |= Hints::DIRECT;
+    message.call = Some(Box::new(DirectCall { method, role }));
+}
 
 /// An RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,6 +186,22 @@ pub enum Invocation {
 }
 
 impl Invocation {
+    /// Returns the route of the method.
+    #[must_use]
+    pub fn route(&self) -> Route {
+        match self {
+            Self::Bytes { method, .. } => Route::new(RouteKind::Method, method),
+            Self::Values(call) => match &call.method {
+                Method::Named { name, .. } => Route::new(RouteKind::Method, name),
+                Method::Numbered(number) => numbered_route(*number),
+            },
+        }
+    }
+
+    fn route_hash(&self) -> RouteHash {
+        crate::protocols::routes::hash_of(self.route().key())
+    }
+
     /// Returns the method number, if the method is identified by one.
     #[must_use]
     pub fn number(&self) -> Option<i16> {

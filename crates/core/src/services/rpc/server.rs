@@ -19,6 +19,8 @@ use super::{
 };
 use crate::stack::size;
 use crate::types::capabilities;
+use crate::types::message::CallRole;
+use crate::wire::session::RouteHash;
 use crate::types::small_map::SmallMap;
 use crate::wire::foreign::OpaquePayload;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
@@ -94,6 +96,10 @@ struct Caller {
     id: i64,
     payload_format: PayloadFormat,
     flags: Flags,
+    /// The hash of the method's route, or 0 if the request is malformed.
+    method: RouteHash,
+    /// The caller's deadline on this member's clock, if it is known.
+    until: Option<Time>,
 }
 
 /// A response to one of this member's own RPCs, which needs no message.
@@ -133,7 +139,9 @@ impl RpcServer {
         }
         let (payload_format, read) =
             forms::read_request(capabilities::is_rgroups(from), &m.body, cx.group().decoders);
-        let caller = Caller { member: from, id: header.request, payload_format, flags: m.flags };
+        let method = read.as_ref().map_or(0, |request| request.invocation.route_hash());
+        let caller =
+            Caller { member: from, id: header.request, payload_format, flags: m.flags, method, until: None };
         if m.hints.contains(Hints::IN_STATE) {
             return caller.finish(m.receipt, CallAnswer::Failed(Failure::CoveredByState), cx);
         }
@@ -183,6 +191,7 @@ impl RpcServer {
                 }
             }
         }
+        running.to.until = until;
         self.running.insert(self.last, running);
         let requested = Requested {
             request: self.last,
@@ -449,7 +458,7 @@ impl Caller {
     }
 
     fn answer(self, answer: CallAnswer, cx: &mut Cx<'_>) -> Option<LocalResponse> {
-        let Caller { member, id, payload_format, flags } = self;
+        let Caller { member, id, payload_format, flags, method, until } = self;
         if id == 0 {
             return None;
         }
@@ -471,11 +480,15 @@ impl Caller {
         }
         // A response is exempt from flow control. Waiting for credit could deadlock,
         // because the caller may consume no messages, and so return no credit, until it has the
-        // response. The exemption is safe because the caller's limit on pending RPCs also limits
-        // the responses to it.
-        let m = message(member, kind, id, body).with_flags(flags).into_control();
+        // response.
+        let mut m = Message::from(message(member, kind, id, body).with_flags(flags).into_control());
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);
+        }
+        // The response need not overtake anything, because it has a route of its own.
+        if super::is_direct(cx.local(), member, flags - Flags::OOB - Flags::NO_FC) {
+            m.flags -= Flags::OOB;
+            super::make_direct(&mut m, method, CallRole::Reply { expires: until });
         }
         cx.send_down(m);
         None

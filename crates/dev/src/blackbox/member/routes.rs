@@ -119,7 +119,7 @@ impl RouteLoad {
     }
 
     async fn read_briefly(self: Rc<Self>, mut rng: Rng) {
-        let mut subscription = self.topic.subscribe();
+        let mut subscription = self.topic.subscribe().await;
         while let Some(item) = subscription.next().await {
             let Item::Message(message) = item else { continue };
             if self.stopped.get() || rng.u8(..30) > 0 {

@@ -14,7 +14,7 @@ use self::rations::Rations;
 use self::reports::Reports;
 use self::wait_graph::{Edges, WaitGraph};
 use self::waits::{LocalWaits, Wait, Waits, credit_blockers};
-use super::command_queue::{Gate, Verdict};
+use super::command_queue::{Gate, Verdict, Waiter};
 use super::delivery::Inbox;
 use super::pending::Pending;
 use super::shared::Shared;
@@ -264,7 +264,8 @@ impl Backpressure {
         status.paused.clone_from(&previous.paused);
         self.graph.set(shared.local.0, status.clone());
         self.allow_overdraft(now, node, &inboxes, &waits, &readers);
-        let queued = node.stack().ask(|reply| Query::AcceptedBytes(reply)).unwrap_or(0);
+        let queued = node.stack().ask(|reply| Query::AcceptedBytes(reply)).unwrap_or(0)
+            + node.stack().ask(|reply| Query::DirectBacklog(reply)).unwrap_or(0);
         let used = queued + shared.commands.bytes();
         let (in_cycle, verdicts) = self.resolve_cycles(now, node, &readers, used);
 
@@ -336,13 +337,14 @@ impl Backpressure {
                 if now.since(since) >= CHECK_INTERVAL {
                     let of_task = waits.entry(parked.task).or_default();
                     for (on, by) in [(Some(route.clone()), &by), (None, &lacking_credit)] {
+                        let is_at_gate = on.is_some();
+                        if !is_at_gate && parked.path.is_direct {
+                            continue;
+                        }
                         let wait = of_task.entry((on, *dest)).or_default();
                         wait.by.clone_from(by);
-                        if parked.path.is_one_way {
-                            wait.one_way.push(*op);
-                        } else {
-                            wait.has_awaited = true;
-                        }
+                        wait.is_at_gate |= is_at_gate;
+                        wait.add(*op, parked.path.is_one_way);
                     }
                 }
             }
@@ -407,18 +409,22 @@ impl Backpressure {
         let mut uncertain_cycle = None;
         let earlier = std::mem::take(&mut self.deadlocked);
         let members = node.stack().group().members().len() as u64;
-        let credit = self.shared.inbox_limits.credit_per_sender.saturating_mul(members);
+        let limits = self.shared.inbox_limits;
+        let credit = limits.credit_per_sender.max(limits.direct_credit).saturating_mul(members);
         for (index, (inbox, wait)) in readers.iter().enumerate() {
             let start = (self.shared.local.0, index);
             let sends = wait.blocking(inbox);
             if sends.is_empty() || self.graph.cycle(start, Edges::All).is_none() {
                 continue;
             }
-            let is_at_gate = self.graph.reader(start).waits_on.is_some();
+            let is_at_gate = wait.is_at_gate;
             if !inbox.is_handling() {
-                // The loop sends in response to a view or a timer, and has the overdraft for that.
+                // The loop sends in response to a view or a timer, and has the overdraft for that. A direct
+                // message gets as much from the reserve instead.
                 if is_at_gate {
                     verdicts.extend(sends.iter().map(|op| (*op, Verdict::SkipGate)));
+                } else if wait.is_in_routes && used < limits.direct_credit {
+                    verdicts.extend(sends.iter().map(|op| (*op, Verdict::UseReserve)));
                 }
                 continue;
             }
@@ -484,17 +490,27 @@ impl Backpressure {
 fn waits_in_stack(now: Time, node: &Node, pending: &Pending) -> Waits {
     let mut waits = Waits::new();
     let mut blockers = VecMap::new();
+    let mut direct_blockers = BTreeMap::new();
     for (op, open) in pending.iter().filter(|(_, open)| now.since(open.since) >= CHECK_INTERVAL) {
-        let dest = open.waiter.dest;
-        let wait =
-            waits.entry(open.waiter.task).or_default().entry((None, dest.flatten())).or_default();
-        if let Some(dest) = dest {
-            wait.by.clone_from(blockers.entry(dest).or_insert_with(|| credit_blockers(node, dest)));
-        }
-        if open.waiter.is_one_way {
-            wait.one_way.push(*op);
-        } else {
-            wait.has_awaited = true;
+        let Waiter { task, dest, is_one_way, ref direct_route } = open.waiter;
+        let of_task = waits.entry(task).or_default();
+        let (Some(route), Some(dest)) = (direct_route, dest) else {
+            let wait = of_task.entry((None, dest.flatten())).or_default();
+            if let Some(dest) = dest {
+                wait.by.clone_from(blockers.entry(dest).or_insert_with(|| credit_blockers(node, dest)));
+            }
+            wait.add(*op, is_one_way);
+            continue;
+        };
+        let ask = || node.stack().ask(|reply| Query::DirectBlockers(route.clone(), dest, reply));
+        let by = direct_blockers.entry((route, dest)).or_insert_with(|| ask().unwrap_or_default());
+        for (on, by) in [(Some(route.clone()), &by.members), (None, &by.by_other_routes)] {
+            if on.is_some() || !by.is_empty() {
+                let wait = of_task.entry((on, dest)).or_default();
+                wait.by.clone_from(by);
+                wait.is_in_routes = true;
+                wait.add(*op, is_one_way);
+            }
         }
     }
     waits

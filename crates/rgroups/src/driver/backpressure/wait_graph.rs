@@ -75,7 +75,8 @@ impl WaitGraph {
         let mut successors = Vec::new();
         for (&member, status) in self.0.iter().filter(|(m, _)| reader.waits_for.contains(m)) {
             successors.extend(self.holders(member, node.0, route));
-            if edges == Edges::All && route.is_some_and(|route| status.paused.contains(route)) {
+            let is_paused = |route| status.paused.iter().any(|paused| paused.covers(route));
+            if edges == Edges::All && route.is_some_and(is_paused) {
                 successors.extend(self.0.keys().flat_map(|at| self.holders(*at, member, None)));
             }
         }
@@ -93,7 +94,7 @@ impl WaitGraph {
         let status = &self.0[&member];
         let is_starved = status.starved.contains(&sender);
         let holds = move |reader: &BlockedReader| {
-            route.map_or(is_starved, |route| *route == reader.route)
+            route.map_or(is_starved, |route| reader.route.covers(route))
                 && reader.senders.contains(&sender)
         };
         let readers = status.readers.iter().enumerate();

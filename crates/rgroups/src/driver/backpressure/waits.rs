@@ -22,9 +22,21 @@ pub(super) struct Wait {
     pub(super) one_way: Vec<OpId>,
     /// Whether some wait for a response.
     pub(super) has_awaited: bool,
+    /// Whether they wait at the gate, rather than in the stack.
+    pub(super) is_at_gate: bool,
+    /// Whether they wait in ROUTES, which grants no overdraft.
+    pub(super) is_in_routes: bool,
 }
 
 impl Wait {
+    pub(super) fn add(&mut self, op: OpId, is_one_way: bool) {
+        if is_one_way {
+            self.one_way.push(op);
+        } else {
+            self.has_awaited = true;
+        }
+    }
+
     /// Returns the one-way operations that may keep `inbox` from being read.
     pub(super) fn blocking(&self, inbox: &Inbox) -> Vec<OpId> {
         let concurrent = inbox.concurrent_send();

@@ -1,5 +1,5 @@
 //! Holds back the sends whose route is full or paused, so that they do not block the queue that all
-//! routes share.
+//! routes share. ROUTES has the windows of direct messages, so only a pause holds those back here.
 
 use super::route_windows::{Dest, RouteWindows};
 use super::{Effort, Request};
@@ -25,18 +25,23 @@ pub(crate) struct Path {
     pub(crate) is_one_way: bool,
     /// Whether the message is only counted, and never waits at the gate.
     pub(crate) skips_gate: bool,
+    /// Whether the message travels through ROUTES.
+    pub(crate) is_direct: bool,
 }
 
 impl Path {
+    /// Returns the path of an operation that awaits responses, and passes the route windows.
+    pub(crate) fn new(route: Route, dest: Dest, cost: u64) -> Self {
+        Self { route, dest, others: Vec::new(), cost, is_one_way: false, skips_gate: false, is_direct: false }
+    }
+
     /// Returns the path of an operation that awaits responses from `to`, or from all members.
     pub(crate) fn awaited(
         route: Route,
         to: Option<&[Uuid]>,
         cost: u64,
-        skips_gate: bool,
     ) -> Option<Self> {
-        let mut path =
-            Self { route, dest: None, others: Vec::new(), cost, is_one_way: false, skips_gate };
+        let mut path = Self::new(route, None, cost);
         if let Some(to) = to {
             let (first, others) = to.split_first()?;
             path.dest = Some(*first);
@@ -114,6 +119,28 @@ impl Gate {
         is_first && self.has_room(route, dest, cost)
     }
 
+    /// Returns whether a new direct message must wait.
+    #[inline]
+    pub(super) fn holds_direct(&self, route: &Route, dest: Dest) -> bool {
+        !self.parked.is_empty() && self.parked.contains_key(&(route.clone(), dest))
+            || !self.paused.is_empty() && self.paused_by(route, dest).next().is_some()
+    }
+
+    /// Returns whether a new operation may pass.
+    pub(super) fn is_open_for(&mut self, path: &Path) -> bool {
+        if path.is_direct {
+            return path.dests().any(|dest| !self.holds_direct(&path.route, dest));
+        }
+        path.dests().any(|dest| self.is_open(&path.route, dest, path.cost))
+    }
+
+    /// Counts an operation that passes.
+    pub(super) fn spend_for(&mut self, path: &Path) {
+        if !path.is_direct {
+            path.dests().for_each(|dest| self.spend(&path.route, dest, path.cost));
+        }
+    }
+
     #[inline]
     fn has_room(&mut self, route: &Route, dest: Dest, cost: u64) -> bool {
         if !self.paused.is_empty() && self.paused_by(route, dest).next().is_some() {
@@ -123,7 +150,8 @@ impl Gate {
     }
 
     fn paused_by(&self, route: &Route, dest: Dest) -> impl Iterator<Item = Uuid> {
-        let members = self.paused.get(route).into_iter().flatten().copied();
+        let covering = self.paused.iter().filter(|(paused, _)| paused.covers(route));
+        let members = covering.flat_map(|(_, members)| members).copied();
         members.filter(move |member| dest.is_none_or(|dest| dest == *member))
     }
 
@@ -183,10 +211,10 @@ impl Gate {
         queues.retain(|_, queue| {
             while let Some(first) = queue.first_entry() {
                 let path = &first.get().path;
-                if !path.dests().any(|dest| self.has_room(&path.route, dest, path.cost)) {
+                if !self.is_open_for(path) {
                     return true;
                 }
-                path.dests().for_each(|dest| self.spend(&path.route, dest, path.cost));
+                self.spend_for(path);
                 released.push(first.remove().request);
             }
             false

@@ -229,12 +229,21 @@ impl CommandQueue {
         route: &Route,
         effort: Effort,
     ) -> Attempt {
+        let dest = message.dest.as_ref().and_then(wire::Address::uuid);
+        if message.hints.contains(wire::Hints::DIRECT)
+            && let wire::Body::Bytes(Some(payload)) = &mut message.body
+        {
+            return match self.attempt_direct(route, dest, payload, effort) {
+                Ok(()) => Attempt::Admitted,
+                Err(_) if !self.is_open() => Attempt::Closed,
+                Err(by) => Attempt::Blocked(message, by.map(Address)),
+            };
+        }
         let mut state = self.lock();
         self.send_counts.record();
         if state.phase != Phase::Open {
             return Attempt::Closed;
         }
-        let dest = message.dest.as_ref().and_then(wire::Address::uuid);
         let is_free = queue == QueueId::Free;
         let fits = if state.bytes > LIMIT || is_free && state.windows.is_held(dest) {
             Err(Some(self.local))
@@ -292,25 +301,41 @@ impl CommandQueue {
         true
     }
 
-    /// Queues a message of a direct route if it fits its window, and then takes `payload`.
+    /// Like [`CommandQueue::attempt`] for a direct message, which is a route frame. Takes `payload` if it is
+    /// admitted. The error has the member that blocks it, if that is known.
+    #[inline]
     pub(crate) fn attempt_direct(
         &self,
         route: &Route,
+        dest: Dest,
         payload: &mut Bytes,
         effort: Effort,
-    ) -> bool {
+    ) -> Result<(), Option<Uuid>> {
         let cost = send_cost(payload.len());
         let mut state = self.lock();
         self.send_counts.record();
-        let is_open = state.phase == Phase::Open && state.bytes <= LIMIT;
-        if !is_open || !state.direct_windows.admit(route, cost, effort == Effort::Try) {
-            return false;
+        // The stack must refuse a message to a non-member.
+        if state.phase != Phase::Open || dest.is_some_and(|to| !state.gate.windows.members.contains(&to)) {
+            return Err(None);
+        }
+        let fits = if state.bytes > LIMIT {
+            Err(Some(self.local))
+        } else if state.gate.holds_direct(route, dest) {
+            Err(state.gate.blockers(route, dest, cost).first().copied())
+        } else {
+            state.direct_windows.admit(route, dest, cost, effort == Effort::Try)
+        };
+        if fits.is_err() {
+            if !state.gate.take_from_reserve(dest, cost, effort) {
+                return fits;
+            }
+            state.direct_windows.exceed(route, dest, cost);
         }
         state.bytes += cost;
-        state.push_direct(self.local, route, std::mem::take(payload), cost);
+        state.push_direct(self.local, route, dest, std::mem::take(payload), cost);
         let caller = if effort == Effort::Try { Caller::OnlyQueues } else { Caller::MayRunTurn };
         self.notify(state, caller);
-        true
+        Ok(())
     }
 
     pub(super) fn with_direct_windows(&self, change: impl FnOnce(&mut DirectWindows)) {
@@ -343,6 +368,7 @@ impl CommandQueue {
             task,
             dest: path.as_ref().map(|path| path.dest),
             is_one_way: path.as_ref().is_some_and(|path| path.is_one_way),
+            direct_route: path.as_ref().filter(|path| path.is_direct).map(|path| path.route.clone()),
         };
         let request = Request::Operation { op, command, deadline, charge, waiter, reply };
         match path {
@@ -381,11 +407,8 @@ impl CommandQueue {
         }
         let Parked { path, task, .. } = &operation;
         let gate = &mut state.gate;
-        if path.skips_gate
-            || path.dests().any(|dest| gate.is_open(&path.route, dest, path.cost))
-            || gate.reserve.serves(*task)
-        {
-            path.dests().for_each(|dest| gate.spend(&path.route, dest, path.cost));
+        if path.skips_gate || gate.is_open_for(path) || gate.reserve.serves(*task) {
+            gate.spend_for(path);
             state.push_operation(operation.request);
         } else {
             gate.park(op, operation);
@@ -494,7 +517,7 @@ impl CommandQueue {
                 if let Request::Messages(MessageBatch::Run(run), _) = &request
                     && let Some(key) = direct_route(run)
                 {
-                    state.direct_windows.submitted(key, cost);
+                    state.direct_windows.submitted(key, run.to(), cost);
                 }
             }
             taken.push(request);
@@ -596,17 +619,18 @@ impl State {
     }
 
     /// Like [`State::push_plain`], for a direct message. Such a run has one route.
-    fn push_direct(&mut self, local: Uuid, route: &Route, payload: Bytes, cost: u64) {
+    fn push_direct(&mut self, local: Uuid, route: &Route, dest: Dest, payload: Bytes, cost: u64) {
         if let Some(Request::Messages(MessageBatch::Run(run), (_, total))) =
             self.requests.back_mut()
             && *total < MAX_RUN_COST
             && direct_route(run) == Some(route.key())
+            && run.to() == dest
         {
             run.payloads.push(payload);
             *total += cost;
             return;
         }
-        let run = MessageRun { is_direct: true, ..MessageRun::sent(local, [payload].into()) };
+        let run = MessageRun { is_direct: true, ..MessageRun::sent_to(local, dest, [payload].into()) };
         self.requests.push_back(Request::Messages(MessageBatch::Run(run), (QueueId::Free, cost)));
     }
 }

@@ -7,8 +7,8 @@ use crate::driver::task_id::TaskId;
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;
-use rgroups_core::wire::route::RouteOffset;
-use rgroups_core::{AnyValue, Command, Consumed, MessageBatch, OpId, OpResult, Time};
+use rgroups_core::wire::route::{Route, RouteOffset};
+use rgroups_core::{AnyValue, Command, Consumed, MessageBatch, OpId, OpResult, Time, Uuid};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -18,13 +18,15 @@ use tokio::sync::oneshot;
 pub(crate) type Charge = (QueueId, u64);
 
 /// Who waits for an operation, and for what.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Waiter {
     pub(crate) task: TaskId,
     /// The destination, if the operation needs credit.
     pub(crate) dest: Option<Dest>,
     /// See [`Path::is_one_way`](super::Path::is_one_way).
     pub(crate) is_one_way: bool,
+    /// The route, if the operation sends direct messages.
+    pub(crate) direct_route: Option<Route>,
 }
 
 /// The result of a send that the driver has withdrawn, because its task is in a cycle.
@@ -89,6 +91,7 @@ pub(crate) enum Request {
         progress: Arc<SendProgress>,
     },
     Inspect(oneshot::Sender<Inspection>),
+    Subscribers(Route, oneshot::Sender<Vec<Uuid>>),
     Report(oneshot::Sender<crate::MemberReport>),
     /// Fault injection: drops all traffic to and from these peers.
     #[cfg_attr(not(feature = "unstable"), allow(dead_code))]

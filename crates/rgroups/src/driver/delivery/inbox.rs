@@ -224,7 +224,7 @@ impl Inbox {
             match item {
                 Item::Messages(batch, _) => {
                     if let (Some(binding), Some(shared)) = (self.binding(), self.shared()) {
-                        binding.queue.deliver(shared.clock.now(), batch, &mut wakers);
+                        binding.queue.deliver(shared.clock.now(), batch, None, &mut wakers);
                     }
                 }
                 item => wakers.extend(self.push_own(item)),

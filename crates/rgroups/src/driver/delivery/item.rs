@@ -9,7 +9,6 @@ use crate::types::gap::Gap;
 use crate::{Address, Event};
 use rgroups_core::node::send_cost;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Requested, Respond};
-use rgroups_core::types::message_run::Order;
 use rgroups_core::{Message, MessageBatch, MessageList, MessageRun, ServiceRequest, Uuid};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -93,7 +92,10 @@ impl Drop for SnapshotRequest {
 pub(super) fn position(from: Uuid, message: &Message) -> Option<i64> {
     match &message.ordered {
         Some(ordered) => Some(ordered.sender_seqno),
-        None => message.numbered(from).map(|(_, seqno)| seqno),
+        None => match message.direct_position() {
+            Some(position) => Some(position as i64),
+            None => message.numbered(from).map(|(_, seqno)| seqno),
+        },
     }
 }
 
@@ -125,14 +127,9 @@ pub(super) fn source_of(batch: &MessageBatch) -> Source {
 pub(super) fn slice(batch: &MessageBatch, range: Range<usize>) -> MessageBatch {
     match batch {
         MessageBatch::Run(run) => {
-            let skipped = range.start as i64;
+            let skipped = range.start;
             let mut part = MessageRun { payloads: run.payloads[range].into(), ..*run };
-            if let Some((_, first)) = &mut part.numbers {
-                *first = first.wrapping_add(skipped);
-            }
-            if let Order::By { sender_seqno, .. } = &mut part.order {
-                *sender_seqno = sender_seqno.wrapping_add(skipped);
-            }
+            part.skip_numbers(skipped);
             MessageBatch::Run(part)
         }
         MessageBatch::List(list) => {

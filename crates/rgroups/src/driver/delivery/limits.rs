@@ -3,6 +3,7 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
+use rgroups_core::protocols::routes::RoutesConfig;
 use rgroups_core::protocols::reliable::{Nakack4Config, Unicast4Config};
 
 /// The limits that all inboxes of a member share, in bytes.
@@ -12,6 +13,8 @@ pub(crate) struct InboxLimits {
     pub(crate) exempt: u64,
     /// The credit or window of one sender, for multicasts and unicasts together.
     pub(crate) credit_per_sender: u64,
+    /// The credit that the direct routes of one sender share, or 0 without ROUTES.
+    pub(crate) direct_credit: u64,
     /// A reader reports consumed messages once they total this much, or none are left. It is a
     /// small fraction of the credit, so that withholding it does not stall a sender.
     pub(crate) report_threshold: u64,
@@ -29,9 +32,11 @@ impl InboxLimits {
         ];
         let all = credits.into_iter().chain(windows).flatten();
         let thresholds = credits.into_iter().flatten().map(|credit| credit / 16);
+        let direct_credit = plan.config::<RoutesConfig>().map_or(0, |c| c.max_credits.0);
         Self {
             exempt,
             credit_per_sender: all.fold(0, u64::saturating_add),
+            direct_credit,
             report_threshold: thresholds.fold(64_000, u64::min),
         }
     }

@@ -7,7 +7,7 @@ use super::backlog_index::Backlog;
 use super::cohort::{Cohort, Retention};
 use super::held_credit::HeldCredit;
 use super::item::{batch_weight, shareable_parts, singles, slice, source_of};
-use super::share::Share;
+use super::share::{JointReceipt, Share};
 use super::wake_pacer::{self, WakePacer};
 use super::{Inbox, InboxLimits, Source};
 use crate::driver::command_queue::Caller;
@@ -200,21 +200,29 @@ impl SharedQueue {
 
     /// Appends messages, and adds the waiting readers to `wakers`. Waking one may start an RPC
     /// handler, so the caller must hold no lock by then.
-    pub(super) fn deliver(&self, now: Time, batch: MessageBatch, wakers: &mut impl Extend<Waker>) {
+    ///
+    /// With `joint`, the batch must be the part that it belongs to, and one message if it has no flow control.
+    pub(super) fn deliver(
+        &self,
+        now: Time,
+        batch: MessageBatch,
+        joint: Option<&JointReceipt>,
+        wakers: &mut impl Extend<Waker>,
+    ) {
         let mut queue = self.lock();
         if queue.readers.is_empty() {
-            return queue.discard(&batch, queue.without_readers);
+            return queue.refuse(&batch, joint, queue.without_readers);
         }
         if has_exempt(&batch) {
             for single in singles(batch) {
-                let Some(from) = queue.append_within_limit(now, single) else { continue };
+                let Some(from) = queue.append_within_limit(now, single, joint) else { continue };
                 let readers = queue.readers();
                 drop(queue);
                 readers.iter().for_each(|inbox| inbox.note_overflow(from));
                 queue = self.lock();
             }
         } else {
-            queue.append(now, batch, None);
+            queue.append(now, batch, joint, None);
         }
         #[cfg(test)]
         if Mutant::ReaderNotWoken.is_active() {
@@ -365,11 +373,11 @@ impl Queue {
     /// Appends one message, unless it has no flow control and exceeds the limit. Returns its sender
     /// if the readers must be told that it was dropped.
     #[cold]
-    fn append_within_limit(&mut self, now: Time, single: MessageBatch) -> Option<Uuid> {
+    fn append_within_limit(&mut self, now: Time, single: MessageBatch, joint: Option<&JointReceipt>) -> Option<Uuid> {
         let weight = batch_weight(&single);
         self.fill_buffer(weight);
         if !has_exempt(&single) || self.credit_start().is_none() {
-            self.append(now, single, None);
+            self.append(now, single, joint, None);
             return None;
         }
         let from = single.sender();
@@ -378,7 +386,7 @@ impl Queue {
             MessageBatch::Run(_) => Reliability::Reliable,
         };
         if self.exempt.admit(&self.limits, from, weight, kind) {
-            self.append(now, single, Some(kind));
+            self.append(now, single, joint, Some(kind));
             return None;
         }
         if let Some(shared) = self.credit.shared.upgrade() {
@@ -386,22 +394,23 @@ impl Queue {
         }
         match kind {
             Reliability::Reliable => {
-                self.discard(&single, Disposition::Failed);
+                self.refuse(&single, joint, Disposition::Failed);
                 Some(from)
             }
             // Acknowledgements never cover unreliable messages, so dropping one is not a failure.
             Reliability::Unreliable => {
-                self.discard(&single, Disposition::Handled);
+                self.refuse(&single, joint, Disposition::Handled);
                 None
             }
         }
     }
 
-    fn append(&mut self, now: Time, batch: MessageBatch, exempt: Option<Reliability>) {
+    fn append(&mut self, now: Time, batch: MessageBatch, joint: Option<&JointReceipt>, exempt: Option<Reliability>) {
         let weight = batch_weight(&batch);
         let start = self.end;
         let offset = self.end_offset;
-        let entry = Entry { batch, share: None, start, offset, weight, arrived: now, exempt };
+        let share = joint.map(|joint| joint.share(&self.credit, &batch));
+        let entry = Entry { batch, share, start, offset, weight, arrived: now, exempt };
         self.credit.add(source_of(&entry.batch), weight);
         self.fill_buffer(weight);
         self.end = entry.end();
@@ -413,7 +422,10 @@ impl Queue {
         if self.readers.len() == 1 && self.cohorts[0].retention == Retention::WithCredit {
             return self.entries.push_back(entry);
         }
-        self.push_shared(entry);
+        match entry.share {
+            Some(_) => self.entries.push_back(entry),
+            None => self.push_shared(entry),
+        }
         for index in 0..self.cohorts.len() {
             let cohort = &self.cohorts[index];
             self.fail(cohort.first_kept(start)..cohort.first_kept(self.end));
@@ -592,6 +604,15 @@ impl Queue {
 
     /// Reports messages that no reader will see.
     #[inline(never)]
+    /// Gives a result to messages that no reader of this queue gets.
+    fn refuse(&self, batch: &MessageBatch, joint: Option<&JointReceipt>, disposition: Disposition) {
+        match joint {
+            None => self.discard(batch, disposition),
+            Some(joint) if disposition == Disposition::Failed => joint.fail(),
+            Some(_) => {}
+        }
+    }
+
     fn discard(&self, batch: &MessageBatch, disposition: Disposition) {
         let Some(shared) = self.credit.shared.upgrade() else { return };
         shared.routes.note_progress();
@@ -667,7 +688,7 @@ impl Queue {
     }
 }
 
-fn has_exempt(batch: &MessageBatch) -> bool {
+pub(super) fn has_exempt(batch: &MessageBatch) -> bool {
     match batch {
         MessageBatch::Run(run) => run.account.pool == Pool::Exempt,
         MessageBatch::List(list) => list.messages.iter().any(|m| m.receipt.pool == Pool::Exempt),

@@ -232,8 +232,10 @@ impl Reader {
         self.inbox.taken(count as u64, weight);
         let share = if count == payloads.len() { self.share.take() } else { self.share.clone() };
         self.held.push(Claim { consumed, multicast, weight, reporter: share.into() });
-        if let (Some((_, seqno)), Some(position)) = (&mut self.seqno, &mut self.position) {
+        if let Some((_, seqno)) = &mut self.seqno {
             *seqno = seqno.wrapping_add(count as i64);
+        }
+        if let Some(position) = &mut self.position {
             *position = position.wrapping_add(count as i64);
         }
         // The length of a range is trusted, so `Vec::extend` builds its items in place.
@@ -273,7 +275,7 @@ impl Reader {
             MessageBatch::List(list) => Batch::List(list.messages.into_iter()),
             MessageBatch::Run(run) => {
                 self.seqno = None;
-                self.position = None;
+                self.position = run.direct_position().map(|first| (first as i64).wrapping_sub(1));
                 if let (Some((_, first)), true) = (run.numbers, run.is_multicast()) {
                     let position = run.sender_seqno_range().map_or(first, |(first, _)| first);
                     self.seqno = Some((run.numbered_by(), first.wrapping_sub(1)));

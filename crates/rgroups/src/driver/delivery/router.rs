@@ -1,6 +1,8 @@
 //! Passes delivered messages to the queues of their routes.
 
-use super::item::Item;
+use super::item::{Item, shareable_parts, singles, slice};
+use super::queue::{SharedQueue, has_exempt};
+use super::share::JointReceipt;
 use crate::Address;
 use crate::copier::COPY_BELOW;
 use crate::driver::shared::Shared;
@@ -176,20 +178,26 @@ impl Router {
 
     fn deliver_to_readers(&mut self, mut batch: MessageBatch, stats: &mut Stats) {
         let table = self.shared.routes.lock();
-        let Some(queue) = table.queues.get(&self.key[..]) else {
+        let queues = table.queues_of(&self.key);
+        if queues.is_empty() {
+            drop(queues);
             drop(table);
             if RouteKind::of(&self.key) == Some(RouteKind::Method) {
                 self.warn_of_discarded_call(batch.sender(), "it has no handler");
             }
             return self.release(&batch, Disposition::NotSubscribed);
-        };
+        }
         let bytes = batch.payload_bytes();
         stats.msgs_received += batch.len() as u64;
         stats.payload_received += bytes;
         if is_small(&batch, bytes) {
             copy_out(&mut batch, bytes);
         }
-        queue.deliver(self.now, batch, &mut self.wakers);
+        match queues[..] {
+            [only] => only.deliver(self.now, batch, None, &mut self.wakers),
+            _ => deliver_jointly(&self.shared, &queues, self.now, batch, &mut self.wakers),
+        }
+        drop(queues);
         drop(table);
         self.wakers.drain(..).for_each(Waker::wake);
     }
@@ -231,6 +239,28 @@ impl Router {
                 "discarded a one-way call of {} to {}: {why}",
                 self.shared.label(Address(from)), Route::from(self.key.clone())
             );
+        }
+    }
+}
+
+/// Delivers messages to several queues. They are consumed once the readers of all have finished.
+#[inline(never)]
+fn deliver_jointly(
+    shared: &Arc<Shared>,
+    queues: &[&SharedQueue],
+    now: Time,
+    batch: MessageBatch,
+    wakers: &mut Vec<Waker>,
+) {
+    let parts = if has_exempt(&batch) {
+        singles(batch).collect()
+    } else {
+        shareable_parts(batch, shared.inbox_limits.report_threshold)
+    };
+    for part in parts {
+        let joint = JointReceipt::of(shared, &part);
+        for queue in queues {
+            queue.deliver(now, slice(&part, 0..part.len()), Some(&joint), wakers);
         }
     }
 }

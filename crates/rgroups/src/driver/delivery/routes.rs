@@ -13,7 +13,8 @@ use crate::types::gap::Gap;
 use crate::types::member_report::TopicReport;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
-use rgroups_core::wire::route::{RAW, Route, RouteKind};
+use rgroups_core::wire::route::{RAW, Route, RouteKind, prefixes};
+use smallvec::SmallVec;
 use rgroups_core::{Command, RouteEvent, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,10 +24,24 @@ use std::sync::{Arc, PoisonError};
 pub(super) struct Table {
     /// The queues that have a reader, and that of raw messages.
     pub(super) queues: BTreeMap<Route, SharedQueue>,
-    /// The number of topics among them.
+    /// The number of topics among them, and of prefixes.
     topics: u64,
+    prefixes: u64,
     last_id: u64,
     is_closed: bool,
+}
+
+impl Table {
+    /// Returns the queues that get the messages of the route with this key.
+    #[inline]
+    pub(super) fn queues_of(&self, key: &[u8]) -> SmallVec<[&SharedQueue; 2]> {
+        let mut queues = SmallVec::new();
+        queues.extend(self.queues.get(key));
+        if self.prefixes > 0 {
+            queues.extend(prefixes(key).filter_map(|prefix| self.queues.get(&prefix.key()[..])));
+        }
+        queues
+    }
 }
 
 /// The registry of a member's inboxes.
@@ -80,6 +95,7 @@ impl Routes {
         let has_readers = queue.lock().has_readers();
         if has_readers && table.queues.insert(route.clone(), queue).is_none() {
             table.topics += u64::from(route.is(RouteKind::Topic));
+            table.prefixes += u64::from(route.is(RouteKind::Prefix));
             announce(shared, route, RouteEvent::Subscribe);
         }
         if table.is_closed {
@@ -103,6 +119,7 @@ impl Routes {
         if is_unused && !route.is(RouteKind::Raw) {
             table.queues.remove(route);
             table.topics -= u64::from(route.is(RouteKind::Topic));
+            table.prefixes -= u64::from(route.is(RouteKind::Prefix));
             announce(shared, route, RouteEvent::Unsubscribe);
             self.backlogged.remove_route(route);
             self.holding_credit.remove_route(route);
@@ -170,9 +187,9 @@ impl Routes {
     pub(crate) fn topic_backlogs(&self, now: Time) -> BTreeMap<String, TopicReport> {
         let mut topics = BTreeMap::<String, TopicReport>::new();
         for inbox in self.backlogged() {
-            if inbox.route.is(RouteKind::Topic) {
+            if is_subscription(&inbox.route) {
                 let age = inbox.oldest_arrival().map(|at| now.since(at)).unwrap_or_default();
-                let topic = topics.entry(inbox.route.name()).or_default();
+                let topic = topics.entry(topic_name(&inbox.route)).or_default();
                 topic.unread_bytes = topic.unread_bytes.max(inbox.unconsumed());
                 topic.oldest_unread = topic.oldest_unread.max(age);
             }
@@ -180,16 +197,17 @@ impl Routes {
         topics
     }
 
-    /// Returns the number of topics that have a subscription.
+    /// Returns the number of topics and prefixes that have a subscription.
     pub(crate) fn topic_count(&self) -> u64 {
-        self.lock().topics
+        let table = self.lock();
+        table.topics + table.prefixes
     }
 
     /// Returns the names of up to `limit` topics that have a subscription.
     pub(crate) fn topic_names(&self, limit: usize) -> Vec<String> {
         let table = self.lock();
-        let topics = table.queues.keys().filter(|route| route.is(RouteKind::Topic));
-        topics.take(limit).map(Route::name).collect()
+        let topics = table.queues.keys().filter(|route| is_subscription(route));
+        topics.take(limit).map(topic_name).collect()
     }
 
     pub(crate) fn note_progress(&self) {
@@ -222,7 +240,11 @@ impl Routes {
     #[cold]
     pub(crate) fn report_gap_on(&self, route: &Route, gap: &Gap) {
         if has_gaps(route) {
-            for inbox in self.inboxes_of(route.key()) {
+            let table = self.lock();
+            let inboxes: Vec<_> =
+                table.queues_of(route.key()).iter().flat_map(|queue| queue.lock().readers()).collect();
+            drop(table);
+            for inbox in inboxes {
                 inbox.push([Item::Gap(gap.clone())]);
             }
         }
@@ -249,12 +271,21 @@ impl Routes {
 /// Tells ROUTES that a topic has got its first reader or lost its last. The caller holds the lock of the
 /// table, which keeps these events in order.
 fn announce(shared: &Shared, route: &Route, event: fn(Route) -> RouteEvent) {
-    if shared.has_direct_routes && route.is(RouteKind::Topic) {
+    if shared.has_direct_routes && is_subscription(route) {
         shared.commands.push(Request::Command(Command::Route(event(route.clone()))));
     }
 }
 
 /// Returns whether the readers of `route` are subscriptions, which yield gaps.
 fn has_gaps(route: &Route) -> bool {
-    route.is(RouteKind::Topic) || route.is(RouteKind::Fork)
+    is_subscription(route) || route.is(RouteKind::Fork)
+}
+
+fn is_subscription(route: &Route) -> bool {
+    route.is(RouteKind::Topic) || route.is(RouteKind::Prefix)
+}
+
+/// Returns how reports name a topic or a prefix. The latter ends with `*`.
+fn topic_name(route: &Route) -> String {
+    if route.is(RouteKind::Prefix) { route.name() + "*" } else { route.name() }
 }

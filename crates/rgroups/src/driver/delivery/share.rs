@@ -73,10 +73,75 @@ struct Acknowledgement {
 /// Returns the credit when it is dropped.
 #[derive(Debug)]
 struct Credit {
-    consumed: Consumed,
+    due: CreditDue,
     source: Source,
     weight: u64,
     held: Arc<HeldCredit>,
+}
+
+#[derive(Debug)]
+enum CreditDue {
+    Own(Consumed),
+    /// Other queues hold the credit too.
+    Joint {
+        _credit: Arc<JointCredit>,
+    },
+}
+
+/// Returns the credit of a [`JointReceipt`] when it is dropped.
+#[derive(Debug)]
+struct JointCredit {
+    consumed: Consumed,
+    shared: Weak<Shared>,
+}
+
+/// The receipt of messages that several queues get, because a topic's readers include those of prefixes.
+#[derive(Debug)]
+pub(super) struct JointReceipt {
+    acknowledgement: Arc<Acknowledgement>,
+    credit: Arc<JointCredit>,
+}
+
+impl JointReceipt {
+    /// Takes over the receipt of one of the [`shareable_parts`](super::item::shareable_parts).
+    pub(super) fn of(shared: &Arc<Shared>, part: &MessageBatch) -> Self {
+        let consumed = part.consumed()[0];
+        let shared = Arc::downgrade(shared);
+        Self {
+            acknowledgement: Acknowledgement::new(consumed, shared.clone()),
+            credit: Arc::new(JointCredit { consumed: credit_of(consumed), shared }),
+        }
+    }
+
+    /// Like [`Share::of`], for one of the queues.
+    pub(super) fn share(&self, held: &Arc<HeldCredit>, part: &MessageBatch) -> Share {
+        let credit = Credit {
+            due: CreditDue::Joint { _credit: Arc::clone(&self.credit) },
+            source: (part.sender(), part.is_multicast()),
+            weight: batch_weight(part),
+            held: Arc::clone(held),
+        };
+        Share::Direct(References {
+            acknowledgement: Arc::clone(&self.acknowledgement),
+            _credit: Some(Arc::new(credit)),
+        })
+    }
+
+    pub(super) fn fail(&self) {
+        self.acknowledgement.has_failed.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Acknowledgement {
+    fn new(consumed: Consumed, shared: Weak<Shared>) -> Arc<Self> {
+        let consumed = Consumed { pool: Pool::Exempt, epoch: 0, bytes: 0, reassembled: None, ..consumed };
+        Arc::new(Self { consumed, has_failed: false.into(), shared })
+    }
+}
+
+/// Returns the part of a report that returns credit.
+fn credit_of(consumed: Consumed) -> Consumed {
+    Consumed { rsvp: false, segment_id: 0, ..consumed }
 }
 
 impl Share {
@@ -87,25 +152,14 @@ impl Share {
         multicast: bool,
         weight: u64,
     ) -> Self {
-        let acknowledgement = Acknowledgement {
-            consumed: Consumed {
-                pool: Pool::Exempt,
-                epoch: 0,
-                bytes: 0,
-                reassembled: None,
-                ..consumed
-            },
-            has_failed: false.into(),
-            shared: held.shared.clone(),
-        };
         let credit = Credit {
-            consumed: Consumed { rsvp: false, segment_id: 0, ..consumed },
+            due: CreditDue::Own(credit_of(consumed)),
             source: (consumed.from, multicast),
             weight,
             held: Arc::clone(held),
         };
         Self::Direct(References {
-            acknowledgement: Arc::new(acknowledgement),
+            acknowledgement: Acknowledgement::new(consumed, held.shared.clone()),
             _credit: Some(Arc::new(credit)),
         })
     }
@@ -171,6 +225,16 @@ impl Drop for Credit {
         self.held.remove(self.source, self.weight);
         if let Some(shared) = self.held.shared.upgrade() {
             shared.routes.note_progress();
+            if let CreditDue::Own(consumed) = self.due {
+                report(&shared, consumed);
+            }
+        }
+    }
+}
+
+impl Drop for JointCredit {
+    fn drop(&mut self) {
+        if let Some(shared) = self.shared.upgrade() {
             report(&shared, self.consumed);
         }
     }

@@ -8,7 +8,9 @@ use crate::driver::task_id::TaskId;
 use crate::log::log;
 use rgroups_core::Time;
 use rgroups_core::stack::query::CreditAccount;
-use rgroups_core::wire::route::Route;
+use rgroups_core::protocols::routes::{IN_ORDER, hash_of};
+use rgroups_core::wire::route::{Route, RouteKind};
+use rgroups_core::wire::session::RouteHash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +45,8 @@ impl Excused {
 /// The evidence that senders wait for this member.
 #[derive(Debug)]
 pub(crate) struct WaitingSenders {
-    /// The routes on which the window of a sender is full.
-    pub(crate) full_routes: BTreeSet<Route>,
+    /// The hashes of the routes on which the window of a sender is full.
+    pub(crate) full_routes: BTreeSet<RouteHash>,
     pub(crate) accounts: Vec<CreditAccount>,
 }
 
@@ -166,13 +168,18 @@ impl StalledReaders {
         let substantial = shared.inbox_limits.substantial_backlog();
         let held = self.held_by_stuck(at_least);
         let total: u64 = held.values().sum();
-        let fills_window = |route: &Route| held.get(route).is_some_and(|held| *held > substantial);
+        // Many routes can fill a sender's pool together, and all methods may share one window.
+        let is_full = |route: &Route| {
+            senders.full_routes.contains(&hash_of(route.key()))
+                || route.is(RouteKind::Method) && senders.full_routes.contains(&IN_ORDER)
+        };
+        let in_full_windows: u64 = held.iter().filter(|(route, _)| is_full(route)).map(|(_, held)| held).sum();
         let exhausts_credit = |account: &CreditAccount| {
             account.is_peer_waiting
                 && account.unconsumed > substantial
                 && 2 * total >= account.unconsumed
         };
-        senders.full_routes.iter().any(fills_window) || senders.accounts.iter().any(exhausts_credit)
+        in_full_windows > substantial || senders.accounts.iter().any(exhausts_credit)
     }
 
     fn stalled(&self) -> impl Iterator<Item = &Observed> {

@@ -485,7 +485,7 @@ impl Member {
                 self.stats.payload_sent += batch.payload_bytes();
                 match &batch {
                     MessageBatch::Run(run) if run.is_direct => {
-                        self.direct_routes.note_sent(&run.payloads[0]);
+                        self.direct_routes.note_sent(&run.payloads[0], run.to());
                     }
                     _ => self.dirty_queues.push(queue),
                 }
@@ -542,6 +542,10 @@ impl Member {
                 self.submit_sends(now);
                 return drop(reply.send(report::inspect(&self.node, &self.shared, now)));
             }
+            Request::Subscribers(route, reply) => {
+                let members = self.node.stack().ask(|reply| Query::Subscribers(route, reply));
+                return drop(reply.send(members.unwrap_or_default()));
+            }
             Request::Report(reply) => return drop(reply.send(self.report(now))),
             Request::Faults(peers) => return self.net.set_faults(Faults::new(peers)),
             Request::Abort => return self.end(ChannelStatus::Unconfirmed),
@@ -556,11 +560,12 @@ impl Member {
     }
 
     fn send(&mut self, send: send::SendRequest) {
-        self.dirty_queues
-            .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
+        let dest = send.message.dest.as_ref().and_then(|to| to.uuid());
         self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
         if send.message.hints.contains(Hints::DIRECT) {
-            self.direct_routes.note_sent(send.message.body.as_bytes().map_or(&[], |b| b));
+            self.direct_routes.note_sent(send.message.body.as_bytes().map_or(&[], |b| b), dest);
+        } else {
+            self.dirty_queues.extend(dest.map(QueueId::Unicast));
         }
         self.sends.push(send);
     }
@@ -650,7 +655,10 @@ impl Member {
             AppEvent::MayHaveNoRsvp { member } => {
                 report::may_have_no_rsvp(&self.shared, Address(member));
             }
-            AppEvent::Blocked { by, since, .. } => self.blocked(now, by, None, since),
+            AppEvent::Blocked { op, by, since } => {
+                let route = op.and_then(|op| self.pending.get(op)?.waiter.direct_route.clone());
+                self.blocked(now, by, route.as_ref(), since);
+            }
             AppEvent::Dropped { from, route } => {
                 self.report_gap(route.as_ref(), &Gap::Dropped { from: Address(from) });
             }
@@ -997,6 +1005,7 @@ fn may_multicast(request: &Request) -> bool {
     match request {
         Request::Messages(MessageBatch::Run(run), _) if run.is_direct => false,
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
+        Request::Operation { waiter, .. } => waiter.direct_route.is_none(),
         Request::Consumed(_) | Request::GateChanged => false,
         // An RPC response is a unicast.
         Request::Command(Command::Operation(o)) => {

@@ -7,7 +7,9 @@ use crate::driver::report::accounts;
 use crate::log::log;
 use crate::{Address, View};
 use rgroups_core::types::capabilities::excludes_slow_members;
-use rgroups_core::{Command, Time, Uuid};
+use rgroups_core::protocols::routes::hash_of;
+use rgroups_core::wire::session::RouteHash;
+use rgroups_core::{Command, Query, Time, Uuid};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -94,14 +96,24 @@ impl Member {
     /// Returns another member that waits for the stuck readers, and excludes slow members.
     fn blocked_excluding_sender(&self) -> Option<Uuid> {
         let local = self.shared.local.0;
-        let mut candidates = accounts(&self.node)
-            .filter(|account| account.peer != local && excludes_slow_members(account.peer));
-        let blocked = candidates.find(|account| {
-            // Such a sender has no route windows.
-            let sender = WaitingSenders { full_routes: BTreeSet::new(), accounts: vec![*account] };
+        let mut members = self.node.stack().group().members().iter().copied();
+        members.find(|&member| {
+            if member == local || !excludes_slow_members(member) {
+                return false;
+            }
+            // Such a sender has no route windows for its multicasts.
+            let sender = WaitingSenders {
+                full_routes: self.full_direct_windows(|publisher| publisher == member),
+                accounts: accounts(&self.node).filter(|account| account.peer == member).collect(),
+            };
             self.stalled_readers.block(&sender, &self.shared, Duration::ZERO)
-        });
-        blocked.map(|account| account.peer)
+        })
+    }
+
+    /// Returns the windows at this member that the selected senders of direct messages have filled.
+    fn full_direct_windows(&self, is_selected: impl Fn(Uuid) -> bool) -> BTreeSet<RouteHash> {
+        let blocked = self.node.stack().ask(|reply| Query::BlockedPublishers(reply)).unwrap_or_default();
+        blocked.into_iter().filter(|(sender, _)| is_selected(*sender)).map(|(_, window)| window).collect()
     }
 
     /// Returns whether a sender has exceeded its credit and any overdraft. It then no longer counts this
@@ -114,10 +126,9 @@ impl Member {
 
     /// Returns whether a sender waits for the readers that have been stuck for `at_least`.
     fn blocks_senders(&self, at_least: Duration) -> bool {
-        let senders = WaitingSenders {
-            full_routes: self.backpressure.full_routes(),
-            accounts: accounts(&self.node).collect(),
-        };
+        let mut full_routes = self.full_direct_windows(|_| true);
+        full_routes.extend(self.backpressure.full_routes().iter().map(|route| hash_of(route.key())));
+        let senders = WaitingSenders { full_routes, accounts: accounts(&self.node).collect() };
         self.stalled_readers.block(&senders, &self.shared, at_least)
     }
 

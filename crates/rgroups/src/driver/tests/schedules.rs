@@ -45,7 +45,7 @@ fn topic(channel: &Channel) -> Topic<Numbered> {
 /// Publishes from several threads, and requires that a subscriber gets all messages in order. The
 /// last message of each publisher is synchronous, so its receipt must reach the driver.
 fn exchange_messages(channel: &Channel) {
-    let mut subscription = topic(channel).subscribe();
+    let mut subscription = block_on(topic(channel).subscribe());
     let mut publishers = Vec::new();
     for publisher in 0..PUBLISHERS {
         let topic = topic(channel);
@@ -153,7 +153,7 @@ fn exchange_on_thread() {
         }
         member
     });
-    let mut subscription = topic(&channel).subscribe();
+    let mut subscription = block_on(topic(&channel).subscribe());
     let quitter = thread::spawn(move || drop(block_on(subscription.next())));
     exchange_messages(&channel);
     quitter.join().unwrap();
@@ -234,7 +234,7 @@ fn leave_ends_all_operations_and_subscriptions() {
         driver.await_loan();
         let channel = driver.channel.clone();
         let reader = thread::spawn(move || {
-            let mut subscription = topic(&channel).subscribe();
+            let mut subscription = block_on(topic(&channel).subscribe());
             while block_on(subscription.next()).is_some() {}
         });
         let topic = topic(&driver.channel);

@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
-use rgroups_core::services::rpc::{Call, Failure, Invocation, MemberResponse, Status};
-use rgroups_core::wire::route::{MAX_NAME, Route, RouteKind};
+use rgroups_core::services::rpc::{self, Call, Failure, Invocation, MemberResponse, Status};
+use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{self, Encode};
 use rgroups_core::{SendRefusal, ServiceRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::responses::{CallOptions, Responses, RpcError, outcome};
-use super::service::{bytes_of, numbered_route, value_of};
+use super::service::{bytes_of, value_of};
 use super::targets::{Plan, Targets};
 use super::{CallError, Method, ValueCall, Wait, one_way};
 use crate::codec::{self, Codec};
@@ -183,7 +183,7 @@ pub(crate) async fn invoke(
         let reason = format!("the call has headers, which the JGroups member {name} cannot read");
         return coop::charge_error(Err(RpcError::Encode { reason })).await;
     }
-    let route = route_of(&invocation);
+    let route = invocation.route();
     if let Invocation::Bytes { method, args } = &invocation
         && options.wait == Wait::None
         && method.len() <= MAX_NAME
@@ -194,7 +194,7 @@ pub(crate) async fn invoke(
     }
     let CallOptions { wait, timeout, flags, filter, headers, .. } = options;
     let headers = headers.with_trace_context().encode();
-    let path = path_of(&plan, route, &invocation, headers.len(), flags);
+    let path = path_of(channel, &plan, route, &invocation, headers.len(), flags);
     let to = if plan.is_all { None } else { Some(plan.members.clone()) };
     let filter = filter.map(|f| f.0);
     let shared = channel.shared();
@@ -225,18 +225,9 @@ pub(crate) async fn invoke(
     }
 }
 
-fn route_of(invocation: &Invocation) -> Route {
-    match invocation {
-        Invocation::Bytes { method, .. } => Route::new(RouteKind::Method, method),
-        Invocation::Values(call) => match &call.method {
-            wire::Method::Named { name, .. } => Route::new(RouteKind::Method, name),
-            wire::Method::Numbered(number) => numbered_route(*number),
-        },
-    }
-}
-
 /// Returns the route windows that a request is counted in.
 fn path_of(
+    channel: &Channel,
     plan: &Plan,
     route: Route,
     invocation: &Invocation,
@@ -253,5 +244,7 @@ fn path_of(
         Invocation::Values(call) => call.encoded_len(),
     };
     let to = if plan.is_multicast { None } else { Some(&plan.members[..]) };
-    Path::awaited(route, to, send_cost(OVERHEAD + length + headers_len), false)
+    let local = channel.address().0;
+    let is_direct = to.is_some_and(|to| to.iter().all(|member| rpc::is_direct(local, *member, flags)));
+    Some(Path { is_direct, ..Path::awaited(route, to, send_cost(OVERHEAD + length + headers_len))? })
 }

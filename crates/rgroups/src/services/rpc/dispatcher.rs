@@ -28,7 +28,7 @@ pub(super) struct Dispatcher {
     pub(super) executor: Arc<Executor>,
     reader: Mutex<Reader>,
     /// The method's index in the scheduler.
-    index: usize,
+    pub(super) index: usize,
     shedding: Mutex<Shedding>,
 }
 

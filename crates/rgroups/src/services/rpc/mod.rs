@@ -52,6 +52,7 @@ mod filter;
 mod method;
 mod one_way;
 mod queue;
+mod reply_gate;
 mod request;
 mod responses;
 mod scheduler;

@@ -5,7 +5,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable};
+use rgroups_core::services::rpc::{self, Failure, MemberResponse, Status, Unreachable};
+use rgroups_core::wire;
 use rgroups_core::wire::route::{OneWayCall, Route, RouteFrame};
 
 use super::targets::Plan;
@@ -30,7 +31,14 @@ pub(super) async fn send(
     let frame = bytes::Bytes::from(frame);
     let flags = options.flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
     let send = async |message: Message| {
-        channel.send_wire(message.with_flags(flags).into_framed(), route, deadline).await
+        let is_direct = message.dest().is_some_and(|to| rpc::is_direct(channel.address().0, to.0, flags));
+        let mut message = message.with_flags(flags).into_framed();
+        if is_direct {
+            // The remaining flags concern only the layers below ROUTES.
+            message.flags = wire::Flags::empty();
+            message.hints |= wire::Hints::DIRECT;
+        }
+        channel.send_wire(message, route, deadline).await
     };
     let response = |(&member, status)| MemberResponse { member, status };
 

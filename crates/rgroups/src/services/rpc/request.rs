@@ -99,10 +99,11 @@ impl Incoming {
         let after = if in_order && !self.oob { Some(self.from.0) } else { None };
         match self.urgency {
             Urgency::Awaited(deadline) => {
-                Demand { method, after, refusable: self.request, deadline }
+                let reply_to = Some(self.from.0);
+                Demand { method, after, reply_to, refusable: self.request, deadline }
             }
             Urgency::OneWay | Urgency::Ordered(_) => {
-                Demand { method, after, refusable: None, deadline: None }
+                Demand { method, after, reply_to: None, refusable: None, deadline: None }
             }
         }
     }

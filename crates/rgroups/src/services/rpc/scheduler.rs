@@ -1,13 +1,15 @@
 //! Decides when each request of a member starts, or that it is refused.
 //!
 //! A request needs a slot of its method. If requests run in order, it first needs the only slot of its
-//! caller. Both kinds of slot have a [`Queue`] with admission control.
+//! caller. Both kinds of slot have a [`Queue`] with admission control. While too many replies of the method
+//! to the caller are unsent, a request must also pass a [`ReplyGate`].
 
 use std::collections::{BTreeMap, VecDeque};
 
 use rgroups_core::{Time, Uuid};
 
 use super::queue::{Deadline, Queue, Ticket, Verdict, Verdicts};
+use super::reply_gate::ReplyGate;
 
 /// What the scheduler knows about a request.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +18,8 @@ pub(super) struct Demand {
     pub(super) method: usize,
     /// The caller, if the request must follow its earlier ones.
     pub(super) after: Option<Uuid>,
+    /// The caller, if the request waits while its earlier replies are unsent.
+    pub(super) reply_to: Option<Uuid>,
     /// The stack's id of the request, unless it must run once it has arrived.
     pub(super) refusable: Option<u64>,
     /// Set only if the request is refusable.
@@ -27,7 +31,12 @@ pub(super) struct Demand {
 pub(super) struct Slots {
     method: (usize, Time),
     caller: Option<(Uuid, Time)>,
+    /// The gate that the request has passed.
+    gate: Option<GateKey>,
 }
+
+/// A caller, and the index of a method.
+type GateKey = (Uuid, usize);
 
 #[derive(Debug)]
 pub(super) enum Decision {
@@ -52,6 +61,8 @@ struct Waiting<T> {
     request: T,
     demand: Demand,
     stage: Stage,
+    /// The gate that it has passed.
+    gate: Option<GateKey>,
 }
 
 /// The queue in which a request waits.
@@ -60,6 +71,8 @@ enum Stage {
     Caller(Uuid),
     /// That of its method. It may hold its caller's slot, since the given time.
     Method(Option<(Uuid, Time)>),
+    /// A reply gate. It may hold its caller's slot likewise.
+    Gate(GateKey, Option<(Uuid, Time)>),
 }
 
 #[derive(Debug)]
@@ -69,6 +82,7 @@ pub(super) struct Scheduler<T> {
     /// The number of callers beyond which the idle ones are removed. It is twice the number that
     /// remained the last time, so the cost per caller is constant.
     max_callers: usize,
+    gates: BTreeMap<GateKey, ReplyGate>,
     waiting: BTreeMap<Ticket, Waiting<T>>,
     /// The tickets of the refusable requests in `waiting`.
     refusable: BTreeMap<u64, Ticket>,
@@ -84,6 +98,7 @@ impl<T> Default for Scheduler<T> {
             methods: Vec::new(),
             callers: BTreeMap::new(),
             max_callers: 0,
+            gates: BTreeMap::new(),
             waiting: BTreeMap::new(),
             refusable: BTreeMap::new(),
             last_ticket: 0,
@@ -113,14 +128,15 @@ impl<T> Scheduler<T> {
         if demand.deadline.is_some_and(|deadline| deadline.at <= now) {
             return self.decisions.push_back((request, Decision::Refuse(Refusal::Expired)));
         }
-        if demand.after.is_none() && self.methods[demand.method].try_start(now) {
-            let slots = Slots { method: (demand.method, now), caller: None };
+        let is_free = demand.after.is_none() && self.gate_of(&demand).is_none();
+        if is_free && self.methods[demand.method].try_start(now) {
+            let slots = Slots { method: (demand.method, now), caller: None, gate: None };
             return self.decisions.push_back((request, Decision::Start(slots)));
         }
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let stage = demand.after.map_or(Stage::Method(None), Stage::Caller);
-        self.waiting.insert(ticket, Waiting { request, demand, stage });
+        self.waiting.insert(ticket, Waiting { request, demand, stage, gate: None });
         self.refusable.extend(demand.refusable.map(|id| (id, ticket)));
         let queue = match demand.after {
             Some(caller) => {
@@ -143,7 +159,31 @@ impl<T> Scheduler<T> {
         if let Some((caller, started)) = slots.caller {
             self.free_caller(caller, Some(started), now);
         }
+        if let Some(key) = slots.gate {
+            self.update_gate(key, now, ReplyGate::finish);
+        }
         self.apply_verdicts(now);
+    }
+
+    /// Records whether the unsent replies of a method to `caller` exceed their budget.
+    pub(super) fn set_replies_full(&mut self, caller: Uuid, method: usize, is_full: bool, now: Time) {
+        self.gates.entry((caller, method)).or_default();
+        self.update_gate((caller, method), now, |gate| gate.set_full(is_full));
+        self.apply_verdicts(now);
+    }
+
+    /// Returns the gate that a request must pass, if there is one.
+    fn gate_of(&self, demand: &Demand) -> Option<GateKey> {
+        Some((demand.reply_to?, demand.method)).filter(|key| self.gates.contains_key(key))
+    }
+
+    fn update_gate(&mut self, key: GateKey, now: Time, change: impl FnOnce(&mut ReplyGate)) {
+        let Some(gate) = self.gates.get_mut(&key) else { return };
+        change(gate);
+        gate.release(now, &mut self.verdicts);
+        if gate.is_idle() {
+            self.gates.remove(&key);
+        }
     }
 
     /// Refuses the request with this id, if it is waiting.
@@ -162,6 +202,7 @@ impl<T> Scheduler<T> {
         match waiting.stage {
             Stage::Caller(caller) => self.callers.get_mut(&caller),
             Stage::Method(_) => Some(&mut self.methods[waiting.demand.method]),
+            Stage::Gate(..) => None,
         }
     }
 
@@ -194,19 +235,21 @@ impl<T> Scheduler<T> {
     }
 
     fn refuse(&mut self, ticket: Ticket, refusal: Refusal, now: Time) {
-        let Some(Waiting { request, demand, stage }) = self.take(ticket) else { return };
+        let Some(Waiting { request, demand, stage, gate }) = self.take(ticket) else { return };
         match stage {
             Stage::Caller(caller) => {
                 if let Some(queue) = self.callers.get_mut(&caller) {
                     queue.remove(ticket);
                 }
             }
-            Stage::Method(caller) => {
-                self.methods[demand.method].remove(ticket);
-                if let Some((caller, _)) = caller {
-                    self.free_caller(caller, None, now);
-                }
-            }
+            Stage::Method(_) => self.methods[demand.method].remove(ticket),
+            Stage::Gate(key, _) => self.update_gate(key, now, |gate| gate.remove(ticket)),
+        }
+        if let Stage::Method(Some((caller, _))) | Stage::Gate(_, Some((caller, _))) = stage {
+            self.free_caller(caller, None, now);
+        }
+        if let Some(key) = gate {
+            self.update_gate(key, now, ReplyGate::finish);
         }
         self.decisions.push_back((request, Decision::Refuse(refusal)));
     }
@@ -226,8 +269,10 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// Moves a request that has been given a slot to its method's queue, or starts it.
+    /// Moves a request that has been given a slot or has passed a gate to its next queue, or starts it.
     fn advance(&mut self, ticket: Ticket, now: Time) {
+        let ahead = self.waiting.get(&ticket).filter(|waiting| waiting.gate.is_none());
+        let gate_ahead = ahead.and_then(|waiting| self.gate_of(&waiting.demand));
         let Some(waiting) = self.waiting.get_mut(&ticket) else { return };
         let Demand { method, deadline, .. } = waiting.demand;
         match waiting.stage {
@@ -235,9 +280,20 @@ impl<T> Scheduler<T> {
                 waiting.stage = Stage::Method(Some((caller, now)));
                 self.methods[method].arrive(ticket, deadline, now, &mut self.verdicts);
             }
+            Stage::Gate(key, caller) => {
+                waiting.stage = Stage::Method(caller);
+                waiting.gate = Some(key);
+                self.methods[method].arrive(ticket, deadline, now, &mut self.verdicts);
+            }
             Stage::Method(caller) => {
-                let Some(Waiting { request, .. }) = self.take(ticket) else { return };
-                let slots = Slots { method: (method, now), caller };
+                if let Some(key) = gate_ahead {
+                    // The slot goes to another caller.
+                    waiting.stage = Stage::Gate(key, caller);
+                    self.methods[method].finish(None, now, &mut self.verdicts);
+                    return self.update_gate(key, now, |gate| gate.push(ticket, deadline));
+                }
+                let Some(Waiting { request, gate, .. }) = self.take(ticket) else { return };
+                let slots = Slots { method: (method, now), caller, gate };
                 self.decisions.push_back((request, Decision::Start(slots)));
             }
         }
@@ -254,7 +310,7 @@ mod tests {
 
     fn demand(after: Option<Uuid>, timeout: Duration) -> Demand {
         let deadline = Some(Deadline { at: Time::ZERO + timeout, timeout });
-        Demand { method: 0, after, refusable: None, deadline }
+        Demand { method: 0, after, reply_to: None, refusable: None, deadline }
     }
 
     /// Submits a burst to a method with one slot. Returns when each request started or was refused.

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rgroups_core::services::rpc::{
-    Abandoned, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve,
+    Abandoned, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve, numbered_route,
 };
+use rgroups_core::protocols::routes::{ReplyBacklog, hash_of};
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
 use rgroups_core::{AppEvent, Notice, ServiceRequest, Time, VecMap};
@@ -134,11 +135,6 @@ impl Extension for Registry {
     }
 }
 
-/// Returns the route of a method that JGroups identifies by number.
-pub(super) fn numbered_route(number: i16) -> Route {
-    Route::new(RouteKind::Method, &format!("rgroups.number {number}"))
-}
-
 /// The methods of a running member.
 #[derive(Debug)]
 struct Handlers {
@@ -175,6 +171,14 @@ impl Service for Handlers {
     fn on_notice(&self, shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
         if let Some(&Abandoned { request }) = notice.body.get() {
             self.executor.update(|scheduler, now| scheduler.abandon(request, now));
+            return None;
+        }
+        if let Some(&ReplyBacklog { caller, method, is_full }) = notice.body.get() {
+            let mut dispatchers = self.named.values().chain(self.numbered.values());
+            if let Some(dispatcher) = dispatchers.find(|d| hash_of(d.inbox.route.key()) == method) {
+                let index = dispatcher.index;
+                self.executor.update(|scheduler, now| scheduler.set_replies_full(caller, index, is_full, now));
+            }
             return None;
         }
         let dispatcher = notice.body.get().and_then(|r: &Requested| self.find(&r.invocation));

@@ -25,16 +25,24 @@
 //! ```
 //!
 //! # Semantics
-//! - A topic message is a reliable multicast. Every subscription of every surviving member receives
-//!   it once, and a publisher's messages arrive in order. Messages from before a subscription, or
-//!   from another partition, are not replayed; a [`Gap`] marks where messages may be missing.
-//! - Only subscribers apply backpressure. A topic may use three quarters of a publisher's flow
-//!   control credit, so one subscription that is not read blocks only its own topic. The
-//!   subscriber's member then logs `RG0437`. [`Overflow`] offers other policies.
-//! - JGroups members would mistake topic messages for their application's, so publishing fails while
-//!   the view contains one. A JGroups member that joins while a message is queued can receive it.
+//! - Every subscription of every surviving member receives a message once, and a publisher's messages on one
+//!   topic arrive in order. Messages from before a subscription, or from another partition, are not replayed;
+//!   a [`Gap`] marks where messages may be missing.
+//! - Only subscribers apply backpressure, and only to their topic. A member logs `RG0437` if it does not read
+//!   a subscription. [`Overflow`] offers other policies.
+//!
+//! # Direct and broadcast topics
+//! A *direct* topic, which is the default, goes only to the members that subscribe. Other members neither
+//! receive nor delay it. Topics take turns on each link, so they have no common order. JGroups members
+//! receive none.
+//!
+//! A *broadcast* topic, which its publisher [declares](crate::ChannelBuilder::broadcast), is a stream of
+//! reliable multicasts. It uses IP multicast, total order and view synchrony if the stack has them, and the
+//! survivors agree on the last messages of a crashed publisher. It is the default in stacks with total order
+//! or view synchrony. Its slowest member sets the pace, and publishing fails while the view contains a
+//! JGroups member.
 
-mod direct;
+mod builder;
 mod extents;
 mod frame_buffer;
 mod sink_slot;
@@ -54,25 +62,17 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_sink::Sink;
 use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
-use rgroups_core::wire::{self, Body};
+use rgroups_core::wire::{self, Body, Hints};
+use tokio::sync::oneshot;
 
 use self::sink_slot::SinkSlot;
 use crate::codec::{Cbor, Encoder};
-use crate::driver::delivery::{Inbox, Routes};
-use crate::log::log;
+use crate::driver::command_queue::Request;
+use crate::types::carriers::Carrier;
 use crate::types::cursor::Cursor;
 use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
 use crate::{AckOptions, Address, Channel, Diagnose, Headers, SendError, SyncOutcome, coop};
-
-/// How the messages of a handle travel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Carrier {
-    /// To all members.
-    Broadcast,
-    /// Only to the members that subscribe.
-    Direct,
-}
 
 /// A handle to a topic whose messages are of type `T`. Created by [`Channel::topic`].
 ///
@@ -99,9 +99,10 @@ pub enum TopicError {
     /// The channel refused the message.
     #[error(transparent)]
     Send(#[from] SendError),
-    /// The view contains a JGroups member. Nothing was sent.
+    /// The topic is [broadcast](self#direct-and-broadcast-topics), and the view contains a JGroups member.
+    /// Nothing was sent.
     #[error(
-        "failed to publish to topic {topic:?}: {} is a JGroups member, which does not support topics",
+        "failed to broadcast to topic {topic:?}: {} is a JGroups member, which does not support topics",
         Named(*member)
     )]
     JGroupsMember {
@@ -171,11 +172,27 @@ impl Channel {
             cursor: self.shared().reported_incidents.cursor(&route),
             route,
             echo: true,
-            carrier: Carrier::Broadcast,
+            carrier: self.shared().carriers.of(name),
             headers: Headers::new(),
             sink: SinkSlot::default(),
             types: PhantomData,
         }
+    }
+
+    /// Subscribes to all topics whose names start with `prefix`, such as `"room/"`. It waits as
+    /// [`Topic::subscribe`] does.
+    ///
+    /// Each message has its [topic](TopicMessage::topic). The messages of different topics have no common
+    /// order, so the subscription cannot [fetch a state](Subscription::fetch_state). If it is not read, it
+    /// blocks all these topics.
+    ///
+    /// `prefix` must be empty, which matches all topics, or end with `/`, and have at most 255 bytes.
+    /// Otherwise the member logs a warning, and the stream ends at once.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the subscription.
+    pub fn subscribe_prefix<T>(&self, prefix: &str) -> impl Future<Output = Subscription<T>> + Send + use<T> {
+        Subscription::open(self.clone(), Route::new(RouteKind::Prefix, prefix))
     }
 }
 
@@ -219,22 +236,46 @@ impl<T, C> Topic<T, C> {
         Self { headers, ..self.duplicate(self.cursor.variant()) }
     }
 
-    /// Subscribes to the messages that are delivered from now on. To miss none after the join, use
+    /// Subscribes, and waits until the members of the view know the subscription. It then receives every
+    /// message whose publish starts later, or a [`Gap`]. See also
     /// [`ChannelBuilder::subscribe`](crate::ChannelBuilder::subscribe).
     ///
-    /// If the topic's name exceeds 255 bytes, the member logs a warning and the stream ends at once.
-    pub fn subscribe(&self) -> Subscription<T, C> {
-        let shared = self.channel.shared();
-        let inbox = if self.name.len() > MAX_NAME {
-            log!(warn, shared; "cannot subscribe to topic {:?}: its name is longer than {} bytes",
-                self.name, MAX_NAME);
-            let inbox = Inbox::new(self.route.clone());
-            inbox.end();
-            inbox
-        } else {
-            Routes::subscribe(shared, self.route.clone())
-        };
-        Subscription::new(inbox, self.channel.clone().into())
+    /// This takes one round trip, or none if this member already has a subscription or an
+    /// [interest](crate::ChannelBuilder::interest) that covers the topic. A silent member delays it by at most
+    /// 1 s, and not again while it stays silent. The subscription gets a gap when that member responds or is
+    /// removed.
+    ///
+    /// The subscription begins with the call, and the future only waits. To subscribe to many topics in one
+    /// round trip, create all futures before awaiting them.
+    ///
+    /// If the channel is closed, the stream ends at once. So it does if the topic's name exceeds 255 bytes,
+    /// and the member then logs a warning.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the subscription.
+    pub fn subscribe(&self) -> impl Future<Output = Subscription<T, C>> + Send + use<T, C> {
+        Subscription::open(self.channel.clone(), self.route.clone())
+    }
+
+    /// Returns the members that subscribe to this topic, in view order. That includes this member, and those
+    /// with a matching prefix. The result is empty if the channel is closed.
+    ///
+    /// A member is listed once its `subscribe` has returned, and until about a second after it has dropped
+    /// its last subscription.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. It has no side effects.
+    pub fn subscribers(&self) -> impl Future<Output = Vec<Address>> + Send + use<T, C> {
+        let (channel, route) = (self.channel.clone_without_cursor(), self.route.clone());
+        async move {
+            let (reply, response) = oneshot::channel();
+            channel.shared().commands.push(Request::Subscribers(route, reply));
+            coop::consume_budget().await;
+            let subscribers = response.await.unwrap_or_default();
+            let mut members = channel.view().members().to_vec();
+            members.retain(|member| subscribers.contains(&member.0));
+            members
+        }
     }
 }
 
@@ -267,11 +308,7 @@ impl<T, C: Encoder<T>> Topic<T, C> {
         if !self.sink.try_finish() {
             return Err(full(None));
         }
-        if self.carrier == Carrier::Direct {
-            let is_sent = direct::try_send(&self.channel, &self.route, self.frame(value)?)?;
-            return if is_sent { Ok(()) } else { Err(full(None)) };
-        }
-        self.channel.try_send_wire(message(self.frame(value)?), &self.route, full)
+        self.channel.try_send_wire(message(self.frame(value)?, self.carrier), &self.route, full)
     }
 
     /// Publishes a message, and waits up to 10 s until every subscription has consumed it and this
@@ -297,22 +334,20 @@ impl<T, C: Encoder<T>> Topic<T, C> {
     }
 
     /// Like [`Topic::publish_and_wait`], with the given level, timeout and receivers. The levels below
-    /// [`SyncLevel::OnDeliver`](crate::SyncLevel) confirm arrival at a member, with or without a
-    /// subscription.
+    /// [`SyncLevel::OnDeliver`](crate::SyncLevel) confirm arrival at a member. A direct topic arrives only at
+    /// its subscribers, and there `OnContiguous` also covers this member's earlier messages on all other direct
+    /// topics.
     pub fn publish_and_wait_with<'a>(
         &'a self,
         value: &T,
         options: AckOptions,
     ) -> impl Future<Output = Result<SyncOutcome, TopicError>> + Send + use<'a, T, C> {
         let Self { channel, route, cursor, sink, .. } = self;
-        let frame = match self.carrier {
-            Carrier::Broadcast => self.frame(value),
-            Carrier::Direct => Err(SendError::NoRsvp.into()),
-        };
+        let frame = self.frame(value).map(|frame| message(frame, self.carrier));
         async move {
-            let frame = coop::charge_error(frame).await?;
+            let message = coop::charge_error(frame).await?;
             sink.wait().await;
-            let result = channel.send_synchronously(message(frame), route, options).await?;
+            let result = channel.send_synchronously(message, route, options).await?;
             Ok(channel.outcome(result, route, cursor)?)
         }
     }
@@ -340,8 +375,10 @@ impl<T, C: Encoder<T>> Topic<T, C> {
     }
 }
 
-fn message(frame: Bytes) -> wire::Message {
-    wire::Message::multicast(Body::bytes(frame))
+fn message(frame: Bytes, carrier: Carrier) -> wire::Message {
+    let mut message = wire::Message::multicast(Body::bytes(frame));
+    message.hints.set(Hints::DIRECT, carrier == Carrier::Direct);
+    message
 }
 
 async fn send(
@@ -354,13 +391,13 @@ async fn send(
         Ok(frame) => frame,
         Err(reason) => return coop::charge_error(Err(reason)).await,
     };
-    if carrier == Carrier::Direct {
-        if !direct::send_at_once(channel, route, &mut frame) {
-            coop::charge_error(Box::pin(direct::send(channel, frame)).await).await?;
-        }
-    } else if !channel.send_plain(route, &mut frame) {
+    let is_sent = match carrier {
+        Carrier::Direct => channel.send_direct(route, &mut frame),
+        Carrier::Broadcast => channel.send_plain(route, &mut frame),
+    };
+    if !is_sent {
         // Boxed, so that the future is small in the common case.
-        let sent = Box::pin(channel.send_wire(message(frame), route, None)).await;
+        let sent = Box::pin(channel.send_wire(message(frame, carrier), route, None)).await;
         coop::charge_error(sent).await?;
     }
     coop::consume_budget().await;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
+use rgroups_core::wire::route::RouteKind;
 use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -230,7 +231,7 @@ impl<T, C> Subscription<T, C> {
     /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes before publishers wait for it.
     ///
     /// # Errors
-    /// Returns [`TopicError::State`] if the member has not joined yet, if `timeout` expires, if all
+    /// Returns [`TopicError::State`] if the subscription is to a prefix, if the member has not joined yet, if `timeout` expires, if all
     /// providers refuse or leave, or if the state is not an `S`.
     ///
     /// # Cancel safety
@@ -245,6 +246,10 @@ impl<T, C> Subscription<T, C> {
             crate::coop::consume_budget().await;
             return Err(error("the member has not joined yet".to_owned()));
         };
+        if inbox.route.is(RouteKind::Prefix) {
+            crate::coop::consume_budget().await;
+            return Err(error("a subscription to a prefix has no state".to_owned()));
+        }
         let shared = channel.shared();
         shared.services.insert(Arc::new(StateService));
         let mut role = RoleAfterFetch(Arc::clone(&inbox), inbox.snapshot_role());

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
@@ -11,13 +11,11 @@ use rgroups_core::wire::route::{MAX_NAME, Route, RouteFrame, RouteKind};
 
 use super::state::{Inclusion, Progress, StateRequest};
 use super::{Gap, Overflow};
-use crate::channel::{Extension, Owner};
 use crate::codec::{Cbor, Decoder, printable};
 use crate::driver::delivery::{self, Delivery, Inbox, PendingRead, Reader, Routes};
 use crate::watch::stream;
-use crate::{
-    Address, Channel, ChannelBuilder, ConfigError, ConnectError, Headers, Payload, Receipt,
-};
+use crate::log::log;
+use crate::{Address, Channel, Headers, Payload, Receipt, coop};
 
 /// An item of a [`Subscription`].
 #[derive(Debug)]
@@ -51,10 +49,13 @@ pub struct TopicMessage<T> {
     pub value: T,
     /// The headers that the publisher attached.
     pub headers: Headers,
+    /// The name of the topic, if the subscription is to a [prefix](Channel::subscribe_prefix).
+    pub topic: Option<Box<str>>,
 }
 
 /// A [`Stream`](futures_core::Stream) of a topic's messages and gaps. Created by
-/// [`ChannelBuilder::subscribe`] or [`Topic::subscribe`](super::Topic::subscribe).
+/// [`ChannelBuilder::subscribe`](crate::ChannelBuilder::subscribe),
+/// [`Topic::subscribe`](super::Topic::subscribe) or [`Channel::subscribe_prefix`].
 ///
 /// A message is consumed when the stream is polled again, or by [`Subscription::ack`]. Until then it
 /// holds its flow control credit, and synchronous publishers wait for it. Dropping the stream
@@ -80,6 +81,26 @@ impl<T, C> Subscription<T, C> {
             progress: Progress::default(),
             channel: Arc::new(channel),
             types: PhantomData,
+        }
+    }
+
+    /// Subscribes to `route`. The future waits until the other members know that.
+    pub(super) fn open(channel: Channel, route: Route) -> impl Future<Output = Self> + Send {
+        let shared = Arc::clone(channel.shared());
+        let inbox = match check_name(&route) {
+            Ok(()) => Routes::subscribe(&shared, route.clone()),
+            Err(reason) => {
+                log!(warn, shared; "cannot subscribe to {route}: {reason}");
+                let inbox = Inbox::new(route.clone());
+                inbox.end();
+                inbox
+            }
+        };
+        let subscription = Self::new(inbox, channel.into());
+        async move {
+            // A refusal means that the member has ended, or that its join is yet to wait for all subscriptions.
+            let _ = coop::charge_error(shared.await_interest(Some(route)).await).await;
+            subscription
         }
     }
 
@@ -146,9 +167,10 @@ impl<T, C: Decoder<T>> Subscription<T, C> {
     }
 
     fn take_from_run(&mut self, items: &mut Vec<Item<T>>, max: usize) {
+        let names_topic = is_prefix(&self.reader);
         let Some((source, _, payloads)) = self.reader.take_from_run(max) else { return };
         let before = items.len();
-        items.extend(payloads.map(|payload| decode::<T, C>(source, payload)));
+        items.extend(payloads.map(|payload| decode::<T, C>(source, payload, names_topic)));
         self.progress.advance(&self.reader);
         for (index, item) in items.iter().enumerate().skip(before) {
             if let Item::Gap(_) = item {
@@ -186,7 +208,7 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
                     Payload::Bytes(payload) => payload,
                     _ => Bytes::new(),
                 };
-                let item = decode::<T, C>(reader.sender(), payload);
+                let item = decode::<T, C>(reader.sender(), payload, is_prefix(reader));
                 if let Item::Gap(_) = &item {
                     reader.skip(Disposition::Failed);
                     progress.note_undecodable(reader, 0);
@@ -206,8 +228,13 @@ fn take<T, C: Decoder<T>>(reader: &mut Reader, progress: &mut Progress) -> Optio
     }
 }
 
+#[inline]
+fn is_prefix(reader: &Reader) -> bool {
+    reader.inbox().route.is(RouteKind::Prefix)
+}
+
 #[inline(always)]
-fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
+fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes, names_topic: bool) -> Item<T> {
     let gap = |reason: &str| Item::Gap(Gap::Decode { from: source, reason: printable(reason) });
     let Some(frame) = RouteFrame::read(&payload) else { return gap("its frame is malformed") };
     let mut headers = Headers::new();
@@ -217,9 +244,10 @@ fn decode<T, C: Decoder<T>>(source: Address, mut payload: Bytes) -> Item<T> {
         };
         headers = decoded;
     }
+    let topic = names_topic.then(|| String::from_utf8_lossy(frame.name()).into());
     payload.advance(payload.len() - frame.body.len());
     match C::decode_value(payload) {
-        Ok(value) => Item::Message(TopicMessage { source, value, headers }),
+        Ok(value) => Item::Message(TopicMessage { source, value, headers, topic }),
         Err(reason) => gap(&reason.to_string()),
     }
 }
@@ -233,53 +261,14 @@ impl<T, C> fmt::Debug for Subscription<T, C> {
     }
 }
 
-impl ChannelBuilder {
-    /// Subscribes to the topic called `name` before the join, so that the subscription receives
-    /// every message that is published in a view with this member.
-    ///
-    /// The subscription belongs to the first join of this builder or a clone of it; a second join
-    /// fails while it exists. If the join fails or never happens, the stream ends.
-    pub fn subscribe<T>(&mut self, name: &str) -> Subscription<T> {
-        let inbox = Inbox::new(Route::new(RouteKind::Topic, name));
-        let subscription = Subscription::new(Arc::clone(&inbox), OnceLock::new());
-        let early = EarlySubscription { inbox, channel: Arc::downgrade(&subscription.channel) };
-        self.add_extension(early);
-        subscription
+/// Returns why a topic or a prefix cannot be subscribed to.
+pub(super) fn check_name(route: &Route) -> Result<(), String> {
+    let name = route.name();
+    if name.len() > MAX_NAME {
+        return Err(format!("its name is longer than {MAX_NAME} bytes"));
     }
-}
-
-/// A subscription that waits for its member to start.
-#[derive(Debug)]
-struct EarlySubscription {
-    inbox: Arc<Inbox>,
-    channel: Weak<OnceLock<Channel>>,
-}
-
-impl Extension for EarlySubscription {
-    fn start(&self, owner: &Arc<Owner>, _seed: u64) -> Result<(), ConnectError> {
-        let route = &self.inbox.route;
-        let reason = if route.name().len() > MAX_NAME {
-            format!("its name is longer than {MAX_NAME} bytes")
-        } else if self.channel.strong_count() == 0 || Routes::add(&owner.shared, &self.inbox) {
-            return Ok(());
-        } else {
-            "the subscription belongs to an earlier join; subscribe after cloning the builder"
-                .into()
-        };
-        Err(ConfigError::Stack(vec![format!("cannot subscribe to {route}: {reason}")]).into())
+    if route.is(RouteKind::Prefix) && !name.is_empty() && !name.ends_with('/') {
+        return Err("a prefix must be empty or end with '/'".to_owned());
     }
-
-    fn joined(&self, channel: &Channel) {
-        if let Some(slot) = self.channel.upgrade() {
-            slot.get_or_init(|| channel.clone());
-        }
-    }
-}
-
-impl Drop for EarlySubscription {
-    fn drop(&mut self) {
-        if !self.inbox.is_bound() {
-            self.inbox.end();
-        }
-    }
+    Ok(())
 }

@@ -158,7 +158,7 @@ impl Subscriber {
                 &app,
                 topic,
                 behaviour,
-                app.channel().topic::<Payload>(topic).subscribe(),
+                app.channel().topic::<Payload>(topic).subscribe().await,
             );
         }
     }

@@ -1,7 +1,7 @@
 //! A confirmation reports the failures and separations that its handle has not seen yet.
 
 use super::route::payload;
-use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use crate::simulated::{join, ms, secs, simulate_topics, size, start, until};
 use futures_util::SinkExt;
 use futures_util::future::join_all;
 use rgroups::codec::Cbor;
@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 const POISON: u32 = u32::MAX;
 
 /// Reads `topic` in a task that takes `delay` per message.
-fn subscribe(channel: &Channel, topic: &str, delay: Duration) {
-    let mut subscription = channel.topic::<u32>(topic).subscribe();
+async fn subscribe(channel: &Channel, topic: &str, delay: Duration) {
+    let mut subscription = channel.topic::<u32>(topic).subscribe().await;
     tokio::spawn(async move {
         while let Some(item) = subscription.next().await {
             if !delay.is_zero() {
@@ -64,9 +64,9 @@ async fn reunite(net: &TestNet, channels: &[&Channel]) {
 
 #[test]
 fn every_existing_handle_reports_a_failure_once() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let (batch, other) = (a.topic::<u32>("orders"), a.topic::<u32>("orders"));
         for _ in 0..3 {
             batch.publish(&POISON).await.unwrap();
@@ -80,9 +80,9 @@ fn every_existing_handle_reports_a_failure_once() {
 
 #[test]
 fn new_handle_reports_only_what_no_confirmation_has_reported() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         a.topic::<u32>("orders").publish(&POISON).await.unwrap();
         sleep(secs(1)).await;
         assert_failed_earlier(confirm(&a.topic("orders")).await, &b);
@@ -92,9 +92,9 @@ fn new_handle_reports_only_what_no_confirmation_has_reported() {
 
 #[test]
 fn send_that_ignores_earlier_messages_leaves_their_failure_for_the_next() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let orders = a.topic::<u32>("orders");
         let alone = || AckOptions::default().ignore_earlier();
         let outcome = orders.publish_and_wait_with(&POISON, alone()).await.unwrap();
@@ -106,9 +106,9 @@ fn send_that_ignores_earlier_messages_leaves_their_failure_for_the_next() {
 
 #[test]
 fn clone_copies_the_cursor() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let original = a.topic::<u32>("orders");
         let early = original.clone();
         original.publish(&POISON).await.unwrap();
@@ -122,9 +122,9 @@ fn clone_copies_the_cursor() {
 
 #[test]
 fn clones_per_request_do_not_repeat_a_failure_forever() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let template = a.topic::<u32>("orders");
         template.publish(&POISON).await.unwrap();
         assert_failed_earlier(confirm(&template.clone().clone()).await, &b);
@@ -137,9 +137,9 @@ fn clones_per_request_do_not_repeat_a_failure_forever() {
 
 #[test]
 fn handle_with_headers_reports_what_its_original_would() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let topic = a.topic::<u32>("orders");
         let headers = || Headers::new().with("batch", "end");
         topic.publish(&POISON).await.unwrap();
@@ -157,14 +157,14 @@ fn handle_with_headers_reports_what_its_original_would() {
 
 #[test]
 fn publish_follows_the_message_that_the_sink_holds() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let mut topic = a.topic::<u32>("orders");
         topic.feed(POISON).await.unwrap();
         assert_failed_earlier(confirm(&topic).await, &b);
 
-        let mut subscription = b.topic::<u32>("orders").subscribe();
+        let mut subscription = b.topic::<u32>("orders").subscribe().await;
         topic.feed(1).await.unwrap();
         topic.publish(&2).await.unwrap();
         topic.feed(3).await.unwrap();
@@ -179,12 +179,12 @@ fn publish_follows_the_message_that_the_sink_holds() {
 #[test]
 fn cancelled_and_expired_waits_leave_the_failure_on_its_topic() {
     for is_cancelled in [true, false] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let (_, [a, b, c]) = start(&net, |builder| builder).await;
-            subscribe(&b, "orders", ms(0));
-            subscribe(&b, "prices", ms(0));
+            subscribe(&b, "orders", ms(0)).await;
+            subscribe(&b, "prices", ms(0)).await;
             // B reports its failure during the wait, which C keeps open.
-            let mut slow = c.topic::<u32>("orders").subscribe();
+            let mut slow = c.topic::<u32>("orders").subscribe().await;
             let (orders, prices) = (a.topic::<u32>("orders"), a.topic::<u32>("prices"));
             orders.publish(&POISON).await.unwrap();
             if is_cancelled {
@@ -204,10 +204,10 @@ fn cancelled_and_expired_waits_leave_the_failure_on_its_topic() {
 
 #[test]
 fn failure_after_the_wait_has_ended_stays_on_its_topic() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", secs(1));
-        subscribe(&b, "prices", ms(0));
+        subscribe(&b, "orders", secs(1)).await;
+        subscribe(&b, "prices", ms(0)).await;
         let orders = a.topic::<u32>("orders");
         assert!(timeout(ms(500), orders.publish_and_wait(&POISON)).await.is_err());
         sleep(secs(3)).await;
@@ -220,9 +220,9 @@ fn failure_after_the_wait_has_ended_stays_on_its_topic() {
 fn only_the_failed_messages_of_concurrent_callers_are_their_own_failures() {
     const CALLERS: u32 = 6_000;
     const FAILING: [u32; 2] = [77, 5_555];
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u32>("orders").subscribe();
+        let mut subscription = b.topic::<u32>("orders").subscribe().await;
         tokio::spawn(async move {
             sleep(secs(1)).await;
             while let Some(item) = subscription.next().await {
@@ -246,10 +246,10 @@ fn only_the_failed_messages_of_concurrent_callers_are_their_own_failures() {
 
 #[test]
 fn slow_member_does_not_make_a_confirmation_report_a_later_failure() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b, c]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
-        let mut slow = c.topic::<u32>("orders").subscribe();
+        subscribe(&b, "orders", ms(0)).await;
+        let mut slow = c.topic::<u32>("orders").subscribe().await;
         let (first, second) = (a.topic::<u32>("orders"), a.topic::<u32>("orders"));
         let first = tokio::spawn(async move { confirm(&first).await });
         sleep(ms(100)).await;
@@ -263,11 +263,11 @@ fn slow_member_does_not_make_a_confirmation_report_a_later_failure() {
 
 #[test]
 fn outage_in_a_batch_is_reported_on_the_topics_that_it_affected() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (hosts, [a, b]) = start(&net, |builder| builder).await;
         let [orders, prices, unread] = ["orders", "prices", "unread"].map(|name| a.topic(name));
-        subscribe(&b, "orders", ms(0));
-        subscribe(&b, "prices", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
+        subscribe(&b, "prices", ms(0)).await;
         assert_success(confirm(&prices).await);
         let during_outage = a.topic::<u32>("orders");
         orders.publish(&1).await.unwrap();
@@ -293,7 +293,7 @@ fn outage_in_a_batch_is_reported_on_the_topics_that_it_affected() {
 
 #[test]
 fn member_that_leaves_during_a_batch_is_listed_unless_it_had_confirmed_everything() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
         let [open, confirmed, flushed, arrived] =
             ["open", "confirmed", "flushed", "arrived"].map(|name| a.topic::<u32>(name));
@@ -319,10 +319,10 @@ fn member_that_leaves_during_a_batch_is_listed_unless_it_had_confirmed_everythin
 
 #[test]
 fn member_that_leaves_after_its_answer_is_not_listed_although_others_were_slower() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, slow, leaver]) = start(&net, |builder| builder).await;
-        subscribe(&slow, "orders", secs(3));
-        subscribe(&leaver, "orders", ms(0));
+        subscribe(&slow, "orders", secs(3)).await;
+        subscribe(&leaver, "orders", ms(0)).await;
         let topic = a.topic::<u32>("orders");
         let (outcome, ()) = tokio::join!(confirm(&topic), async {
             sleep(secs(1)).await;
@@ -335,7 +335,7 @@ fn member_that_leaves_after_its_answer_is_not_listed_although_others_were_slower
 
 #[test]
 fn joiner_that_departs_is_listed_for_a_multicast_that_waited_during_its_join() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         let (_b, mut events) = net.host("B").builder().connect("test").await.unwrap();
         let earlier = a.topic::<u32>("earlier");
@@ -364,9 +364,9 @@ fn joiner_that_departs_is_listed_for_a_multicast_that_waited_during_its_join() {
 
 #[test]
 fn failure_of_a_member_that_has_left_since_is_still_reported() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let (batch, other) = (a.topic::<u32>("orders"), a.topic::<u32>("orders"));
         batch.publish(&POISON).await.unwrap();
         assert_failed_earlier(confirm(&other).await, &b);
@@ -378,9 +378,9 @@ fn failure_of_a_member_that_has_left_since_is_still_reported() {
 
 #[test]
 fn flush_has_its_own_cursor_in_each_handle() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b, c]) = start(&net, |builder| builder).await;
-        subscribe(&b, "orders", ms(0));
+        subscribe(&b, "orders", ms(0)).await;
         let other = a.clone();
         let orders = a.topic::<u32>("orders");
         orders.publish(&POISON).await.unwrap();
@@ -394,7 +394,7 @@ fn flush_has_its_own_cursor_in_each_handle() {
 
 #[test]
 fn raw_failure_is_reported_to_each_clone_for_its_own_destination() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = crate::simulated::join(net.host("A").builder()).await;
         let (b, mut events) = net.host("B").builder().connect("test").await.unwrap();
         until(|| size(&a) == 2).await;
@@ -422,11 +422,11 @@ fn raw_failure_is_reported_to_each_clone_for_its_own_destination() {
 #[test]
 fn failures_on_many_topics_stay_on_their_topics() {
     const TOPICS: u32 = 6_000;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
         for n in 0..TOPICS {
             let name = format!("room {n}");
-            subscribe(&b, &name, ms(0));
+            subscribe(&b, &name, ms(0)).await;
             a.topic::<u32>(&name).publish(&POISON).await.unwrap();
             if n % 100 == 0 {
                 sleep(ms(10)).await;
@@ -436,7 +436,7 @@ fn failures_on_many_topics_stay_on_their_topics() {
         for n in 0..2 * TOPICS {
             a.topic::<u32>(&format!("idle {n}")).publish(&0).await.unwrap();
         }
-        subscribe(&b, "healthy", ms(0));
+        subscribe(&b, "healthy", ms(0)).await;
         assert_success(confirm(&a.topic("healthy")).await);
         for n in [0, TOPICS / 2, TOPICS - 1] {
             assert_failed_earlier(confirm(&a.topic(&format!("room {n}"))).await, &b);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rgroups::codec::Raw;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
-use rgroups::{Channel, Config, SendError};
+use rgroups::{Channel, Config};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ fn on_both_transports(test: impl AsyncFn(TestNet, [Host; 3], [Channel; 3])) {
             let hosts = net.hosts(["A", "B", "C"]);
             let mut channels = Vec::new();
             for host in &hosts {
-                channels.push(join(host.builder_with(preset.clone().with_direct_topics())).await);
+                channels.push(join(host.builder_with(preset.clone())).await);
             }
             until(|| channels.iter().all(|channel| size(channel) == 3)).await;
             sleep(ms(100)).await;
@@ -31,13 +31,11 @@ fn on_both_transports(test: impl AsyncFn(TestNet, [Host; 3], [Channel; 3])) {
 }
 
 fn topic(channel: &Channel, name: &str) -> Topic<Bytes, Raw> {
-    channel.topic(name).with_codec().direct()
+    channel.topic(name).with_codec()
 }
 
 async fn subscribe(channel: &Channel, name: &str) -> Subscription<Bytes, Raw> {
-    let subscription = topic(channel, name).subscribe();
-    subscription.confirmed().await.expect("the channel is open");
-    subscription
+    topic(channel, name).subscribe().await
 }
 
 /// Reads a topic in a task, and counts its bytes.
@@ -130,9 +128,8 @@ fn small_topic_overtakes_a_large_message_on_a_slow_link() {
 #[test]
 fn publishers_keep_their_order_and_a_close_waits_for_their_messages() {
     on_both_transports(async |net, _, [a, b, _c]| {
-        let mut own = a.topic::<(u8, u32)>("numbers").subscribe();
-        let mut subscription = b.topic::<(u8, u32)>("numbers").subscribe();
-        subscription.confirmed().await.unwrap();
+        let mut own = a.topic::<(u8, u32)>("numbers").subscribe().await;
+        let mut subscription = b.topic::<(u8, u32)>("numbers").subscribe().await;
         net.set_loss(0.02);
         let reader = tokio::spawn(async move {
             let mut next = [0; 2];
@@ -143,7 +140,7 @@ fn publishers_keep_their_order_and_a_close_waits_for_their_messages() {
             }
         });
         let publish = async |task| {
-            let numbers = a.topic::<(u8, u32)>("numbers").direct().echo(false);
+            let numbers = a.topic::<(u8, u32)>("numbers").echo(false);
             for number in 0..20_000 {
                 numbers.publish(&(task, number)).await.unwrap();
             }
@@ -158,14 +155,14 @@ fn publishers_keep_their_order_and_a_close_waits_for_their_messages() {
 #[test]
 fn join_waits_for_the_subscriptions_of_its_builder() {
     simulate(async |net| {
-        let config = Config::udp().with_direct_topics();
+        let config = Config::udp();
         let a = join(net.host("A").builder_with(config.clone())).await;
         let b = join(net.host("B").builder_with(config.clone())).await;
         let mut builder = net.host("C").builder_with(config);
         let mut subscription = builder.subscribe::<u8>("t");
         let _c = join(builder).await;
         for publisher in [a, b] {
-            publisher.topic::<u8>("t").direct().try_publish(&1).unwrap();
+            publisher.topic::<u8>("t").try_publish(&1).unwrap();
             assert_eq!(value(subscription.next().await), Ok(1));
         }
     });
@@ -187,19 +184,5 @@ fn silent_publisher_delays_one_subscribe_which_then_gets_a_gap() {
         assert!(net.elapsed() - began >= secs(3));
         topic(&a, "first").publish(&filled(1)).await.unwrap();
         assert_eq!(value(subscriptions[0].next().await), Ok(filled(1)));
-    });
-}
-
-#[test]
-fn member_without_direct_topics_neither_publishes_nor_receives_them() {
-    simulate(async |net| {
-        let a = join(net.host("A").builder_with(Config::udp().with_direct_topics())).await;
-        let b = join(net.host("B").builder()).await;
-        let mut subscription = subscribe(&b, "t").await;
-        let refusal = topic(&b, "t").publish(&filled(1)).await;
-        assert_eq!(refusal, Err(SendError::NoService("ROUTES").into()));
-        topic(&a, "t").publish(&filled(1)).await.unwrap();
-        a.topic("t").with_codec::<Raw>().publish(&filled(2)).await.unwrap();
-        assert_eq!(value(subscription.next().await), Ok(filled(2)));
     });
 }

@@ -3,7 +3,7 @@
 use super::member::group;
 use super::route::{STREAMS, payload};
 use super::{SIZE, for_each, pair, value};
-use crate::simulated::{join, ms, secs, simulate};
+use crate::simulated::{join, ms, secs, simulate_topics};
 use crate::warnings;
 use rgroups::CloseError;
 use tokio::time::sleep;
@@ -63,10 +63,10 @@ fn shutdown_waits_for_a_message_that_takes_most_of_the_drain() {
 #[test]
 fn close_logs_a_subscription_that_nobody_reads_without_waiting_for_it() {
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = join(net.host("A").builder()).await;
         let b = join(net.host("forgetful subscriber").builder()).await;
-        let _unread = b.topic::<u8>("t").subscribe();
+        let _unread = b.topic::<u8>("t").subscribe().await;
         for number in 0..4 {
             a.topic::<u8>("t").publish(&number).await.unwrap();
         }
@@ -81,9 +81,9 @@ fn close_logs_a_subscription_that_nobody_reads_without_waiting_for_it() {
 
 #[test]
 fn close_does_not_wait_for_the_stream_of_its_own_task() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         for number in 0..2 {
             a.topic::<u8>("t").publish(&number).await.unwrap();
         }
@@ -98,9 +98,9 @@ fn close_does_not_wait_for_the_stream_of_its_own_task() {
 
 #[test]
 fn shutdown_waits_for_a_deferred_message() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         tokio::spawn(async move {
             while subscription.next().await.is_some() {
                 let receipt = subscription.defer();

@@ -3,7 +3,7 @@
 use super::member::{Member, group_on};
 use super::route::{Route, TOPIC, payload};
 use super::{CREDITS, SIZE, for_each, set_flow_control};
-use crate::simulated::{ms, secs, simulate, size, until};
+use crate::simulated::{ms, secs, simulate_topics, size, until};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, Config, NotReady};
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Scenario {
         for (transport, preset) in [("UDP", Config::udp()), ("TCP", Config::tcp([]))] {
             for stuck in [0, 2] {
                 println!("{transport}, stuck member: {stuck}");
-                simulate(async |net| {
+                simulate_topics(async |net| {
                     let scenario = Self::start(&net, preset.clone(), stuck).await;
                     test(net, scenario).await;
                 });
@@ -149,7 +149,7 @@ fn member_that_misses_the_notice_of_its_exclusion_stays_out() {
 
 #[test]
 fn member_that_misses_the_notice_stops_taking_the_multicasts_that_it_overhears() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let scenario = Scenario::start(&net, Config::udp(), 2).await;
         sleep(secs(20)).await;
         net.block(&scenario.hosts[0], &scenario.hosts[2]);
@@ -193,7 +193,7 @@ fn member_that_is_joined_before_it_learns_of_its_exclusion_leaves_again() {
 
 #[test]
 fn stuck_member_returns_from_a_partition_if_its_senders_wait() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let hosts = net.hosts(["A", "B"]);
         let [a, b] = group_on(&hosts, super::config(), TOPIC).await;
         b.stall();
@@ -211,7 +211,7 @@ async fn read_slowly(net: &TestNet, subscriptions: usize, period: Duration) -> (
     let hosts = net.hosts(["A", "B"]);
     let [a, b] = group_on(&hosts, excluding(Config::tcp([])), TOPIC).await;
     for _ in 0..subscriptions {
-        let mut subscription = b.channel.topic::<u8>("small").subscribe();
+        let mut subscription = b.channel.topic::<u8>("small").subscribe().await;
         tokio::spawn(async move {
             while subscription.next().await.is_some() {
                 sleep(period).await;
@@ -238,13 +238,13 @@ async fn read_slowly(net: &TestNet, subscriptions: usize, period: Duration) -> (
 #[test]
 fn reader_that_makes_any_progress_is_not_excluded() {
     for subscriptions in [1, 3] {
-        simulate(async |net| assert_eq!(read_slowly(&net, subscriptions, secs(7)).await.0, 0));
+        simulate_topics(async |net| assert_eq!(read_slowly(&net, subscriptions, secs(7)).await.0, 0));
     }
 }
 
 #[test]
 fn backlog_of_a_member_that_is_excluded_repeatedly_is_bounded() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (exclusions, backlog) = read_slowly(&net, 1, secs(20)).await;
         assert!(exclusions > 1);
         assert!(backlog <= 4 * CREDITS as u64, "{backlog} bytes");

@@ -2,8 +2,9 @@
 
 use super::route::payload;
 use super::{CAPACITY, CREDITS, SIZE, config, pair, value};
-use crate::simulated::{begin, join, ms, secs, simulate};
+use crate::simulated::{each, begin, join, ms, secs, simulate_topics};
 use crate::warnings;
+use futures_util::future::join_all;
 use rgroups::topic::{Gap, Overflow, Subscription, Topic};
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ fn gap_then(count: u64, numbers: Range<usize>) -> Vec<Result<usize, Gap>> {
 
 #[test]
 fn backlog_is_the_same_for_one_and_for_many_subscriptions() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let mut backlogs = Vec::new();
         for count in [1, 700] {
-            let _unread = Vec::from_iter((0..count).map(|_| b.topic::<usize>("t").subscribe()));
+            let _unread = join_all((0..count).map(|_| b.topic::<usize>("t").subscribe())).await;
             publish(&a.topic("t"), 0..300).await;
             let gauges = b.gauges();
             backlogs.push((gauges.events_queued, gauges.unconsumed_bytes));
@@ -42,15 +43,15 @@ fn backlog_is_the_same_for_one_and_for_many_subscriptions() {
 
 #[test]
 fn each_subscription_keeps_its_own_position_and_policy() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic("t");
         let subscribe = || b.topic::<usize>("t").subscribe();
-        let mut first = subscribe();
+        let mut first = subscribe().await;
         publish(&topic, 0..100).await;
-        let mut second = subscribe();
-        let mut newest_3 = subscribe().with_overflow(Overflow::DropOldest(3));
-        let mut newest_70 = subscribe().with_overflow(Overflow::DropOldest(70));
+        let mut second = subscribe().await;
+        let mut newest_3 = subscribe().await.with_overflow(Overflow::DropOldest(3));
+        let mut newest_70 = subscribe().await.with_overflow(Overflow::DropOldest(70));
         publish(&topic, 100..170).await;
         assert_eq!(value(newest_70.try_next()), Ok(100));
         publish(&topic, 170..250).await;
@@ -65,9 +66,9 @@ fn each_subscription_keeps_its_own_position_and_policy() {
 
 #[test]
 fn policy_applies_to_the_messages_that_are_already_queued() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let subscription = b.topic::<usize>("t").subscribe();
+        let subscription = b.topic::<usize>("t").subscribe().await;
         publish(&a.topic("t"), 0..90).await;
         let subscription = subscription.with_overflow(Overflow::DropOldest(4));
         let mut subscription = subscription.with_overflow(Overflow::Backpressure);
@@ -79,11 +80,11 @@ fn policy_applies_to_the_messages_that_are_already_queued() {
 
 #[test]
 fn message_fails_only_if_a_subscription_has_dropped_it() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let subscribe = || b.topic::<usize>("t").subscribe();
-        let mut waiting = subscribe();
-        let mut dropping = subscribe().with_overflow(Overflow::DropOldest(5));
+        let mut waiting = subscribe().await;
+        let mut dropping = subscribe().await.with_overflow(Overflow::DropOldest(5));
         for (count, fails) in [(5, false), (6, true), (5, false)] {
             publish(&a.topic("t"), 0..count).await;
             read_all(&mut dropping);
@@ -96,11 +97,11 @@ fn message_fails_only_if_a_subscription_has_dropped_it() {
 
 #[test]
 fn publisher_waits_only_for_subscriptions_that_apply_backpressure() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let subscribe = || b.topic::<String>("t").subscribe();
-        let _dropping = subscribe().with_overflow(Overflow::DropOldest(10 * CAPACITY));
-        let waiting = subscribe();
+        let _dropping = subscribe().await.with_overflow(Overflow::DropOldest(10 * CAPACITY));
+        let waiting = subscribe().await;
         let publishing = begin(async {
             for number in 0..3 * CAPACITY {
                 a.topic::<String>("t").publish(&payload(number, SIZE)).await.unwrap();
@@ -116,14 +117,14 @@ fn publisher_waits_only_for_subscriptions_that_apply_backpressure() {
 fn stalled_subscriptions_share_one_warning() {
     const TOPICS: usize = 20;
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = join(net.host("A").builder_with(config())).await;
         let b = join(net.host("stalled gateway").builder_with(config())).await;
         let mut unread = Vec::new();
         for topic in 0..TOPICS {
             // No backlog deserves a warning of its own.
             let name = format!("user/{topic}");
-            unread.extend([(); 3].map(|()| b.topic::<String>(&name).subscribe()));
+            unread.extend(each([(); 3].map(|()| b.topic::<String>(&name).subscribe())).await);
             a.topic(&name).publish(&payload(topic, CREDITS / 2 / TOPICS)).await.unwrap();
         }
         sleep(secs(5)).await;
@@ -137,10 +138,10 @@ fn stalled_subscriptions_share_one_warning() {
 fn burst_to_many_subscriptions_lets_other_tasks_run() {
     const SUBSCRIPTIONS: usize = 4_000;
     const MESSAGES: usize = 200;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = join(net.host("A").builder()).await;
         let topic = a.topic::<usize>("t");
-        let subscriptions: Vec<_> = (0..SUBSCRIPTIONS).map(|_| topic.subscribe()).collect();
+        let subscriptions = join_all((0..SUBSCRIPTIONS).map(|_| topic.subscribe())).await;
         publish(&topic, 0..MESSAGES).await;
         let reads = Arc::new(AtomicUsize::new(0));
         for mut subscription in subscriptions {
@@ -160,13 +161,13 @@ fn burst_to_many_subscriptions_lets_other_tasks_run() {
 #[test]
 fn many_waiting_subscriptions_are_woken_gradually() {
     const SUBSCRIPTIONS: usize = 4_000;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = join(net.host("A").builder()).await;
         let topic = a.topic::<usize>("t");
-        let mut first = topic.subscribe();
+        let mut first = topic.subscribe().await;
         let reads = Arc::new(AtomicUsize::new(0));
         for _ in 0..SUBSCRIPTIONS {
-            let (mut subscription, reads) = (topic.subscribe(), Arc::clone(&reads));
+            let (mut subscription, reads) = (topic.subscribe().await, Arc::clone(&reads));
             tokio::spawn(async move {
                 while subscription.next().await.is_some() {
                     reads.fetch_add(1, Relaxed);

@@ -1,7 +1,7 @@
 //! Headers, and raw payloads that resemble the frame of a named route.
 
 use super::{config, pair};
-use crate::simulated::{join, simulate};
+use crate::simulated::{join, simulate_topics};
 use rgroups::rpc::{CallOptions, Caller, Method};
 use rgroups::{Event, Events, Headers, Message, ObjectValue, SendError};
 
@@ -26,11 +26,11 @@ fn raw_payload_that_resembles_a_frame_arrives_unchanged() {
     let fragmented = [frame.clone(), vec![0; 70_000]].concat();
     let payloads = [vec![1], frame, vec![2], MAGIC.to_vec(), MAGIC[..3].to_vec(), fragmented];
     for config in [config(), config().with_total_order().unwrap()] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let builder = |name| net.host(name).builder_with(config.clone());
             let (b, mut events) = builder("B").connect("test").await.unwrap();
             let a = join(builder("A")).await;
-            let mut subscription = b.topic::<u8>("t").subscribe();
+            let mut subscription = b.topic::<u8>("t").subscribe().await;
             for is_unicast in [false, true] {
                 for payload in payloads.iter().cloned() {
                     let message = if is_unicast {
@@ -53,7 +53,7 @@ fn raw_payload_that_resembles_a_frame_arrives_unchanged() {
 
 #[test]
 fn raw_message_carries_headers_only_with_a_byte_payload() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_b, mut events) = net.host("B").builder().connect("test").await.unwrap();
         let a = join(net.host("A").builder()).await;
         for headers in [headers(), Headers::new()] {
@@ -73,7 +73,7 @@ fn raw_message_carries_headers_only_with_a_byte_payload() {
 #[test]
 fn topic_messages_and_calls_carry_headers() {
     const TENANT: Method<(), Option<String>> = Method::new("tenant");
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let tenant =
             |caller: Caller, ()| async move { Ok(caller.headers.get("tenant").map(str::to_owned)) };
         let [a, b] = pair(&net, |builder| builder.serve(TENANT, tenant)).await;
@@ -81,7 +81,7 @@ fn topic_messages_and_calls_carry_headers() {
         assert_eq!(a.call_with(b.address(), TENANT, &(), options).await, Ok(Some("blue".into())));
         assert_eq!(a.call(b.address(), TENANT, &()).await, Ok(None));
 
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         let topic = a.topic::<u8>("t");
         topic.with_headers(headers()).publish(&1).await.unwrap();
         topic.publish(&1).await.unwrap();

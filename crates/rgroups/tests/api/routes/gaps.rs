@@ -2,7 +2,7 @@
 
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value, without_flow_control};
-use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use crate::simulated::{join, ms, secs, simulate_topics, size, start, until};
 use rgroups::protocol::{Batch, Cx, Interests, Protocol, ProtocolConfig, Spec, Traffic};
 use rgroups::topic::{Gap, Overflow};
 use rgroups::{Config, Message};
@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 #[test]
 fn messages_missed_in_a_pause_or_a_partition_are_preceded_by_a_gap() {
     for is_paused in [true, false] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let (hosts, [a, _b, c]) = start(&net, |builder| builder).await;
-            let mut subscription = c.topic::<u32>("t").subscribe();
+            let mut subscription = c.topic::<u32>("t").subscribe().await;
             tokio::spawn(async move {
                 for n in 0..u32::MAX {
                     a.topic::<u32>("t").publish(&n).await.unwrap();
@@ -48,11 +48,11 @@ fn messages_missed_in_a_pause_or_a_partition_are_preceded_by_a_gap() {
 
 #[test]
 fn crash_is_a_gap_but_a_join_or_a_graceful_leave_is_not() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let builder = |name| net.host(name).builder_with(Config::udp().on_top("FORK").unwrap());
         let coordinator = join(builder("A")).await;
         let b = join(builder("B")).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         let mut forked = b.fork("s", "c").unwrap().subscribe();
         let c = join(builder("C")).await;
         join(builder("D")).await.close().await.unwrap();
@@ -70,9 +70,9 @@ fn crash_is_a_gap_but_a_join_or_a_graceful_leave_is_not() {
 
 #[test]
 fn graceful_leave_is_no_gap_for_a_member_that_misses_its_announcement() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (hosts, [_a, b, c]) = start(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         net.block(&hosts[0], &hosts[1]);
         c.close().await.unwrap();
         sleep(ms(100)).await;
@@ -84,9 +84,9 @@ fn graceful_leave_is_no_gap_for_a_member_that_misses_its_announcement() {
 
 #[test]
 fn decode_error_fails_a_synchronous_publish_and_a_flush() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         tokio::spawn(async move { while subscription.next().await.is_some() {} });
         let topic = a.topic::<i32>("t");
         assert_eq!(topic.publish_and_wait(&-1).await.unwrap().failed, [b.address()]);
@@ -100,10 +100,10 @@ fn drop_oldest_keeps_the_newest_messages_and_never_blocks() {
     const COUNT: usize = 3 * CAPACITY;
     // Kept messages hold no credit, so the limit may exceed it.
     for limit in [5, 2 * CAPACITY] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b] = pair(&net, |builder| builder).await;
             let mut subscription =
-                b.topic::<String>("t").subscribe().with_overflow(Overflow::DropOldest(limit));
+                b.topic::<String>("t").subscribe().await.with_overflow(Overflow::DropOldest(limit));
             let topic = a.topic::<String>("t");
             for number in 0..COUNT {
                 timeout(secs(1), topic.publish(&payload(number, SIZE))).await.unwrap().unwrap();
@@ -126,11 +126,11 @@ fn drop_oldest_keeps_the_newest_messages_and_never_blocks() {
 #[test]
 fn messages_beyond_the_inbound_limit_are_counted_in_a_gap() {
     const COUNT: u64 = 400;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let builder = |name| net.host(name).builder_with(without_flow_control());
         let b = join(builder("B").inbound_limit(200_000)).await;
         let a = join(builder("A")).await;
-        let mut subscription = b.topic::<String>("t").subscribe();
+        let mut subscription = b.topic::<String>("t").subscribe().await;
         let text = "x".repeat(50_000);
         for _ in 0..COUNT {
             a.topic::<String>("t").publish(&text).await.unwrap();
@@ -167,13 +167,13 @@ impl Protocol for SizeFilter {
 
 #[test]
 fn message_that_a_layer_drops_is_a_gap_and_returns_its_credit() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let mut plan = super::config().plan().clone();
         plan.protocols.push(ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
         let builder = |name| net.host(name).builder_with(Config::from_plan(plan.clone()));
         let b = join(builder("B")).await;
         let a = join(builder("A")).await;
-        let mut subscription = b.topic::<String>("t").subscribe();
+        let mut subscription = b.topic::<String>("t").subscribe().await;
         let topic = a.topic::<String>("t");
         for number in 0..10 {
             topic.publish(&payload(number, 10 * SIZE)).await.unwrap();
@@ -193,14 +193,14 @@ fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
         Config::udp().with_uniform_order().unwrap(),
     ];
     for (config, below_sequencer) in stacks.iter().flat_map(|c| [(c, false), (c, true)]) {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let mut plan = config.plan().clone();
             let gms = plan.protocols.iter().position(|p| p.name().ends_with("GMS")).unwrap();
             let index = if below_sequencer { gms + 1 } else { plan.protocols.len() };
             plan.protocols.insert(index, ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
             let a = join(net.host("A").builder_with(config.clone())).await;
             let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
-            let mut subscription = b.topic::<String>("t").subscribe();
+            let mut subscription = b.topic::<String>("t").subscribe().await;
             let topic = a.topic::<String>("t");
             for (number, size) in [10, 10, SIZE, 10, 10, SIZE].into_iter().enumerate() {
                 topic.publish(&payload(number, size)).await.unwrap();
@@ -225,14 +225,14 @@ fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
 
 #[test]
 fn dropped_message_concerns_only_its_topic() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let mut plan = super::config().plan().clone();
         let rsvp = plan.protocols.iter().position(|p| p.name() == "RSVP").unwrap();
         plan.protocols.insert(rsvp, ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
         let a = join(net.host("A").builder_with(super::config())).await;
         let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
-        let mut healthy = b.topic::<String>("healthy").subscribe();
-        let mut affected = b.topic::<String>("affected").subscribe();
+        let mut healthy = b.topic::<String>("healthy").subscribe().await;
+        let mut affected = b.topic::<String>("affected").subscribe().await;
         a.topic::<String>("affected").publish(&payload(0, SIZE)).await.unwrap();
         assert_eq!(value(affected.next().await), Err(Gap::Dropped { from: a.address() }));
         assert!(healthy.try_next().is_none());
@@ -247,7 +247,7 @@ fn dropped_message_concerns_only_its_topic() {
 
 #[test]
 fn dropped_unicast_is_a_gap_at_its_position() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let config = Config::udp().on_top("FORK").unwrap();
         let mut plan = config.plan().clone();
         plan.protocols.push(ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));

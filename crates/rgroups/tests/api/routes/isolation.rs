@@ -4,7 +4,7 @@ use super::member::{Member, group};
 use super::outcome::Status;
 use super::route::{NAMED, Route, SYNCHRONOUS, TOPIC, payload};
 use super::{CAPACITY, CREDITS, SIZE, config, for_each, pair, value};
-use crate::simulated::{begin, join, ms, secs, simulate, size, until};
+use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, until};
 use crate::warnings;
 use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
@@ -31,7 +31,7 @@ async fn assert_other_routes_work(net: &TestNet, config: Config, route: Route, l
         blocked.push(begin(route.send(&a.channel, to, payload(0, SIZE))).await);
     }
 
-    let mut subscription = b.channel.topic::<String>("free").subscribe();
+    let mut subscription = b.channel.topic::<String>("free").subscribe().await;
     tokio::spawn(async move { while subscription.next().await.is_some() {} });
     let topic = a.channel.topic::<String>("free");
     let text = payload(0, SIZE);
@@ -70,7 +70,7 @@ fn blocked_route_does_not_block_the_others_with_total_order() {
 
 #[test]
 fn blocked_topic_does_not_block_a_message_of_5_mb() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         // As in the presets, a fragment fits into the credit that a blocked route leaves.
         let config = config().set("FRAG2", "frag_size", "20000").unwrap();
         assert_other_routes_work(&net, config, TOPIC, 5_000_000).await;
@@ -79,11 +79,11 @@ fn blocked_topic_does_not_block_a_message_of_5_mb() {
 
 #[test]
 fn failure_on_one_topic_is_not_reported_on_another() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = group(&net, TOPIC).await;
         b.behaviour().fails_at = Some(0);
         a.send(0..1).await;
-        let mut subscription = b.channel.topic::<u8>("other").subscribe();
+        let mut subscription = b.channel.topic::<u8>("other").subscribe().await;
         tokio::spawn(async move { while subscription.next().await.is_some() {} });
         let outcome = a.channel.topic::<u8>("other").publish_and_wait(&1).await.unwrap();
         assert_eq!(outcome.acknowledged, [b.address()]);
@@ -93,10 +93,10 @@ fn failure_on_one_topic_is_not_reported_on_another() {
 
 #[test]
 fn blocked_routes_together_hold_at_most_the_credit() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let names = ["one", "two", "three"];
-        let _unread = names.map(|name| b.topic::<String>(name).subscribe());
+        let _unread = each(names.map(|name| b.topic::<String>(name).subscribe())).await;
         let mut sent = 0;
         for name in names {
             let topic = a.topic::<String>(name);
@@ -112,9 +112,9 @@ fn blocked_routes_together_hold_at_most_the_credit() {
 
 #[test]
 fn try_publish_names_the_full_topic_and_its_slow_member() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut subscription = b.topic::<String>("full").subscribe();
+        let mut subscription = b.topic::<String>("full").subscribe().await;
         let topic = a.topic::<String>("full");
         let mut sent = 0;
         while topic.try_publish(&payload(sent, SIZE)).is_ok() {
@@ -137,7 +137,7 @@ fn try_publish_names_the_full_topic_and_its_slow_member() {
 #[test]
 fn publisher_logs_the_member_that_blocks_its_topic() {
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let builder = |name| net.host(name).builder_with(config());
         let b = Member::join(builder("stalled-subscriber"), TOPIC).await;
         let a = Member::join(builder("blocked-publisher"), TOPIC).await;
@@ -151,7 +151,7 @@ fn publisher_logs_the_member_that_blocks_its_topic() {
 #[test]
 fn publisher_that_its_own_subscription_blocks_logs_the_topic() {
     warnings::start_recording();
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let a = Member::join(net.host("self-blocked").builder_with(config()), TOPIC).await;
         a.stall();
         let _sending = begin(a.send(0..CAPACITY)).await;
@@ -162,10 +162,10 @@ fn publisher_that_its_own_subscription_blocks_logs_the_topic() {
 
 #[test]
 fn joiners_do_not_enlarge_the_share_of_a_blocked_ordered_topic() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let builder = |name| net.host(name).builder_with(config().with_total_order().unwrap());
         let a = join(builder("A")).await;
-        let _unread = a.topic::<String>("blocked").subscribe();
+        let _unread = a.topic::<String>("blocked").subscribe().await;
         let mut members = vec![a.clone()];
         for name in ["B", "C", "D", "E"] {
             let topic = members.last().unwrap().topic::<String>("blocked");
@@ -192,7 +192,7 @@ fn send_that_waits_for_acknowledgements_leaves_the_window_open() {
 #[test]
 fn large_messages_are_not_refused_in_an_idle_group() {
     for percent in [30, 45, 55, 70] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b] = pair(&net, |builder| builder).await;
             let text = payload(0, CREDITS * percent / 100);
             a.send(Message::unicast(b.address(), "first")).await.unwrap();

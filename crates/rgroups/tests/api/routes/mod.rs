@@ -25,7 +25,7 @@ mod subscriptions;
 mod sync_sends;
 mod topic_state;
 
-use crate::simulated::{join, simulate, size, until};
+use crate::simulated::{join, simulate, simulate_topics, size, until};
 use rgroups::testing::TestNet;
 use rgroups::topic::{Gap, Item};
 use rgroups::{Channel, ChannelBuilder, Config};
@@ -53,11 +53,15 @@ fn without_flow_control() -> Config {
     Config::from_plan(Config::udp().plan().clone().without("MFC").without("UFC"))
 }
 
-/// Runs `test` for each route, on a new network.
+/// Runs `test` for each route, on a new network. A topic is direct in one run, and broadcast in another.
 fn for_each(routes: &[Route], test: impl AsyncFn(TestNet, Route)) {
     for &route in routes {
         println!("route: {route:?}");
-        simulate(async |net| test(net, route).await);
+        if let Route::Topic(_) = route {
+            simulate_topics(async |net| test(net, route).await);
+        } else {
+            simulate(async |net| test(net, route).await);
+        }
     }
 }
 

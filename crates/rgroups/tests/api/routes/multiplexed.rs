@@ -2,7 +2,7 @@
 
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value};
-use crate::simulated::{ms, secs, simulate};
+use crate::simulated::{each, ms, secs, simulate_topics};
 use rgroups::topic::{Subscription, Topic, TopicError};
 use rgroups::{Channel, SendError, separate_task};
 use std::sync::Arc;
@@ -40,8 +40,8 @@ async fn assert_backpressure<F: Future<Output = ()> + Send + 'static>(
 ) {
     let counters = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
     let mut tasks = Vec::new();
-    for member in &members {
-        tasks.push(tokio::spawn(task(topic(member), topic(member).subscribe(), counters.clone())));
+    for (topic, subscription) in subscribe_all(&members).await {
+        tasks.push(tokio::spawn(task(topic, subscription, counters.clone())));
     }
     let ended = timeout(secs(60), futures_util::future::select_all(tasks)).await;
     assert!(ended.is_err(), "a task has ended");
@@ -52,11 +52,16 @@ async fn assert_backpressure<F: Future<Output = ()> + Send + 'static>(
     );
 }
 
+/// Returns the topic of each member with a subscription, once all are confirmed.
+async fn subscribe_all(members: &[Channel; 2]) -> [(Topic<String>, Subscription<String>); 2] {
+    each(members.each_ref().map(async |member| (topic(member), topic(member).subscribe().await))).await
+}
+
 #[test]
 fn publisher_beside_a_slow_reader_waits_without_an_error() {
     for delay in [ms(3), ms(400), secs(7)] {
         println!("delay: {delay:?}");
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let members = pair(&net, |builder| builder).await;
             assert_backpressure(members, 0, |topic, subscription, [published, count]| async move {
                 tokio::select! {
@@ -71,7 +76,7 @@ fn publisher_beside_a_slow_reader_waits_without_an_error() {
 
 #[test]
 fn separate_publisher_may_start_while_the_reader_pauses() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let members = pair(&net, |builder| builder).await;
         assert_backpressure(members, 0, |topic, subscription, [published, count]| async move {
             let publishing = async {
@@ -88,11 +93,9 @@ fn separate_publisher_may_start_while_the_reader_pauses() {
 #[test]
 fn replies_complete_beside_a_publisher_in_the_same_task() {
     const REQUESTS: usize = 8 * CAPACITY;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let members = pair(&net, |builder| builder).await;
-        let tasks = members.each_ref().map(|member| {
-            let topic = topic(member);
-            let mut subscription = topic.subscribe();
+        let tasks = subscribe_all(&members).await.map(|(topic, mut subscription)| {
             tokio::spawn(async move {
                 let (request, reply) = (payload(0, SIZE), payload(1, SIZE));
                 let requesting = async {
@@ -118,7 +121,7 @@ fn replies_complete_beside_a_publisher_in_the_same_task() {
 
 #[test]
 fn publisher_that_was_never_blocked_before_the_reader_pauses_waits_without_an_error() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let members = pair(&net, |builder| builder).await;
         net.set_latency(ms(5), ms(0));
         // While its reader pauses, each publisher gets the reserve once per second.
@@ -143,10 +146,10 @@ fn publisher_that_was_never_blocked_before_the_reader_pauses_waits_without_an_er
 fn replies_to_a_slow_reader_beside_a_publisher_wait_without_an_error() {
     const LARGE: usize = 15 * SIZE;
     const REPLIES: usize = 200;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let (requests, replies) = (topic(&a), topic(&b));
-        let (mut at_a, mut at_b) = (requests.subscribe(), replies.subscribe());
+        let (mut at_a, mut at_b) = (requests.subscribe().await, replies.subscribe().await);
         tokio::spawn(async move {
             let reading = async {
                 at_a.next().await;
@@ -175,12 +178,10 @@ fn replies_to_a_slow_reader_beside_a_publisher_wait_without_an_error() {
 
 #[test]
 fn loop_that_cancels_its_read_to_send_still_detects_a_deadlock() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let members = pair(&net, |builder| builder).await;
         net.set_latency(ms(5), ms(0));
-        let tasks = members.each_ref().map(|member| {
-            let topic = topic(member);
-            let mut subscription = topic.subscribe();
+        let tasks = subscribe_all(&members).await.map(|(topic, mut subscription)| {
             tokio::spawn(async move {
                 while timeout(ms(1), subscription.next()).await.is_err() {
                     topic.publish(&payload(0, SIZE)).await.expect("published");

@@ -3,7 +3,7 @@
 use super::member::Member;
 use super::route::{ALL, Delivery, Handler, Route, TOPIC, UNICAST, join_and_read, payload};
 use super::{CAPACITY, CREDITS, SIZE, config, for_each};
-use crate::simulated::{ms, secs, simulate, size, until};
+use crate::simulated::{ms, secs, simulate_topics, size, until};
 use futures_util::future::join_all;
 use rgroups::testing::TestNet;
 use rgroups::{Address, Config, SendError};
@@ -174,7 +174,7 @@ fn cycle_that_exhausts_the_reserve_fails_with_an_error_that_names_it() {
         [Route::Rpc("ping"), Route::Rpc("pong")],
     ] {
         println!("routes: {routes:?}");
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let replier = Arc::new(Replier {
                 is_unicast: true,
                 replies_per_request: 1_000,

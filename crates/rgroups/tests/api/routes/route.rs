@@ -1,6 +1,6 @@
 //! One interface for sending and reading numbered messages on every kind of route.
 
-use crate::simulated::{join, secs};
+use crate::simulated::{join, secs, with_carrier};
 use rgroups::rpc::{CallOptions, Caller, Method, RpcError, Targets, Wait};
 use rgroups::topic::TopicError;
 use rgroups::{Address, Channel, ChannelBuilder, Config, Event, Events, Message, SendError};
@@ -136,7 +136,7 @@ pub(super) async fn join_and_read(
         }
     }
     let channel = if routes.contains(&Route::Raw) {
-        let (channel, events) = builder.connect("test").await.expect("joins");
+        let (channel, events) = with_carrier(builder).connect("test").await.expect("joins");
         spawn_event_reader(channel.clone(), events, handler.clone());
         channel
     } else {
@@ -144,7 +144,7 @@ pub(super) async fn join_and_read(
     };
     for &route in routes {
         match route {
-            Route::Topic(name) => spawn_topic_reader(channel.clone(), name, handler.clone()),
+            Route::Topic(name) => spawn_topic_reader(channel.clone(), name, handler.clone()).await,
             Route::Fork(name) => spawn_fork_reader(channel.clone(), name, handler.clone()),
             Route::Raw | Route::Rpc(_) => {}
         }
@@ -167,8 +167,8 @@ fn spawn_event_reader(channel: Channel, mut events: Events, handler: impl Handle
     });
 }
 
-fn spawn_topic_reader(channel: Channel, name: &'static str, handler: impl Handler) {
-    let mut subscription = channel.topic::<String>(name).subscribe();
+async fn spawn_topic_reader(channel: Channel, name: &'static str, handler: impl Handler) {
+    let mut subscription = channel.topic::<String>(name).subscribe().await;
     tokio::spawn(async move {
         while let Some(item) = subscription.next().await {
             let Some(message) = item.into_message() else { continue };

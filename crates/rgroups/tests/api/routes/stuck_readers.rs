@@ -3,7 +3,8 @@
 use super::member::group_on;
 use super::route::{ALL, Route, TOPIC, payload};
 use super::{CAPACITY, SIZE, config, for_each, pair, value};
-use crate::simulated::{begin, join, ms, secs, simulate, start, voter};
+use crate::simulated::{begin, join, ms, secs, simulate_topics, start, voter};
+use futures_util::future::join_all;
 use rgroups::topic::{Gap, Overflow, Subscription};
 use rgroups::{AckOptions, Channel, NotReady};
 use tokio::task::JoinHandle;
@@ -25,16 +26,16 @@ async fn health(channel: &Channel) -> (bool, Vec<NotReady>) {
     (health.is_live(), health.not_ready().to_vec())
 }
 
-fn subscribe(channel: &Channel, overflow: Overflow) -> Subscription<String> {
-    channel.topic("news").subscribe().with_overflow(overflow)
+async fn subscribe(channel: &Channel, overflow: Overflow) -> Subscription<String> {
+    channel.topic("news").subscribe().await.with_overflow(overflow)
 }
 
 #[test]
 fn stuck_subscription_is_cut_off_until_it_is_polled() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<String>("news");
-        let mut stuck = subscribe(&b, Overflow::CutOff(secs(7)));
+        let mut stuck = subscribe(&b, Overflow::CutOff(secs(7))).await;
         for number in 0..10 {
             topic.publish(&payload(number, SIZE)).await.unwrap();
         }
@@ -66,10 +67,10 @@ fn stuck_subscription_is_cut_off_until_it_is_polled() {
 #[test]
 fn cut_off_spares_the_other_subscriptions_and_a_slow_reader() {
     const COUNT: usize = 2 * CAPACITY;
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let _stuck = subscribe(&b, Overflow::CutOff(secs(3)));
-        let mut slow = subscribe(&b, Overflow::CutOff(secs(3)));
+        let _stuck = subscribe(&b, Overflow::CutOff(secs(3))).await;
+        let mut slow = subscribe(&b, Overflow::CutOff(secs(3))).await;
         let publishing = tokio::spawn(async move {
             for number in 0..COUNT {
                 a.topic("news").publish(&payload(number, SIZE)).await.unwrap();
@@ -87,13 +88,13 @@ fn cut_off_spares_the_other_subscriptions_and_a_slow_reader() {
 fn reader_that_waits_in_an_operation_is_neither_cut_off_nor_stuck() {
     for overflow in [Overflow::CutOff(secs(2)), Overflow::Backpressure] {
         for waits_for_lock in [false, true] {
-            simulate(async |net| {
+            simulate_topics(async |net| {
                 let builder = |name| voter(net.host(name).builder_with(config())).data_dir("store");
                 let a = join(builder("A")).await;
                 let b = join(builder("B").stuck_reader_timeout(Some(secs(4)))).await;
                 let guard = a.lock("l").lock().await.unwrap();
-                let unread = a.topic::<String>("replies").subscribe();
-                let mut subscription = subscribe(&b, overflow);
+                let unread = a.topic::<String>("replies").subscribe().await;
+                let mut subscription = subscribe(&b, overflow).await;
                 let sending = keep_sending(&a, TOPIC);
                 let reader = b.clone();
                 let reading = tokio::spawn(async move {
@@ -140,17 +141,17 @@ fn member_is_not_live_while_its_stuck_reader_blocks_a_sender() {
 
 #[test]
 fn member_is_live_if_no_sender_waits_for_its_reader() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let builder = |name| net.host(name).builder_with(config());
         let a = join(builder("A")).await;
         let b = join(builder("B").stuck_reader_timeout(Some(secs(5)))).await;
         let c = join(builder("C").stuck_reader_timeout(None)).await;
-        let _dropping = subscribe(&b, Overflow::DropOldest(1_000));
-        let _quiet = b.topic::<String>("quiet").subscribe();
+        let _dropping = subscribe(&b, Overflow::DropOldest(1_000)).await;
+        let _quiet = b.topic::<String>("quiet").subscribe().await;
         for number in 0..CAPACITY / 3 {
             a.topic("quiet").publish(&payload(number, SIZE)).await.unwrap();
         }
-        let _stuck = subscribe(&c, Overflow::Backpressure);
+        let _stuck = subscribe(&c, Overflow::Backpressure).await;
         keep_sending(&a, TOPIC);
         sleep(secs(100)).await;
         assert_eq!(a.gauges().blocked_on, [c.address()]);
@@ -163,13 +164,13 @@ fn member_is_live_if_no_sender_waits_for_its_reader() {
 #[test]
 fn voter_without_a_directory_stays_live_with_a_stuck_reader() {
     for has_directory in [false, true] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let (_, [a, b, _c]) = start(&net, |builder| {
                 let builder = voter(builder).stuck_reader_timeout(Some(secs(10)));
                 if has_directory { builder.data_dir("store") } else { builder }
             })
             .await;
-            let _stuck = subscribe(&b, Overflow::Backpressure);
+            let _stuck = subscribe(&b, Overflow::Backpressure).await;
             let large = payload(0, 400_000);
             tokio::spawn(async move { while a.topic("news").publish(&large).await.is_ok() {} });
             sleep(secs(15)).await;
@@ -180,10 +181,10 @@ fn voter_without_a_directory_stays_live_with_a_stuck_reader() {
 
 #[test]
 fn pause_of_the_process_does_not_count_against_a_reader() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let host = net.host("A");
         let a = join(host.builder()).await;
-        let mut subscription = subscribe(&a, Overflow::CutOff(secs(10)));
+        let mut subscription = subscribe(&a, Overflow::CutOff(secs(10))).await;
         a.topic("news").publish(&"kept".to_owned()).await.unwrap();
         sleep(secs(2)).await;
         host.pause(secs(30));
@@ -194,11 +195,11 @@ fn pause_of_the_process_does_not_count_against_a_reader() {
 
 #[test]
 fn report_has_the_age_of_the_worst_topics_and_counts_the_others() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut quiet = b.topic::<u8>("quiet").subscribe();
+        let mut quiet = b.topic::<u8>("quiet").subscribe().await;
         let names = Vec::from_iter((0..45).map(|number| format!("busy/{number}")));
-        let _busy = Vec::from_iter(names.iter().map(|name| b.topic::<String>(name).subscribe()));
+        let _busy = join_all(names.iter().map(|name| b.topic::<String>(name).subscribe())).await;
         for _ in 0..2 {
             a.topic::<u8>("quiet").publish(&1).await.unwrap();
             sleep(secs(10)).await;
@@ -232,10 +233,10 @@ fn report_has_the_age_of_the_worst_topics_and_counts_the_others() {
 
 #[test]
 fn operations_of_a_stuck_reader_only_pause_its_time() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut stuck = subscribe(&b, Overflow::CutOff(secs(10)));
-        let _unread = a.topic::<u8>("unread").subscribe();
+        let mut stuck = subscribe(&b, Overflow::CutOff(secs(10))).await;
+        let _unread = a.topic::<u8>("unread").subscribe().await;
         keep_sending(&a, Route::Topic("news"));
         stuck.next().await.unwrap();
         let options = || AckOptions::default().with_timeout(secs(2));

@@ -1,18 +1,19 @@
 //! The lifetime of a subscription, and the point at which it consumes or fails a message.
 
 use super::{pair, value};
-use crate::simulated::{begin, join, ms, secs, simulate, size, start, until, voter};
+use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, start, until, voter};
+use futures_util::future::join_all;
 use rgroups::{AckOptions, Config, Event, Message, SendError};
 use std::time::Instant;
 use tokio::time::{sleep, timeout};
 
 #[test]
 fn message_is_consumed_by_the_next_poll_or_an_ack() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
         for action in ["poll", "ack"] {
-            let mut subscription = b.topic::<u8>("t").subscribe();
+            let mut subscription = b.topic::<u8>("t").subscribe().await;
             let publishing = begin(topic.publish_and_wait(&1)).await;
             assert_eq!(value(subscription.try_next()), Ok(1));
             let publishing = begin(publishing).await;
@@ -27,11 +28,11 @@ fn message_is_consumed_by_the_next_poll_or_an_ack() {
 
 #[test]
 fn all_subscriptions_are_awaited_and_an_unread_message_fails_on_drop() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
-        let mut active = b.topic::<u8>("t").subscribe();
-        let unread = b.topic::<u8>("t").subscribe();
+        let mut active = b.topic::<u8>("t").subscribe().await;
+        let unread = b.topic::<u8>("t").subscribe().await;
         tokio::spawn(async move { while active.next().await.is_some() {} });
         let publishing = begin(topic.publish_and_wait(&1)).await;
         drop(unread);
@@ -46,11 +47,11 @@ fn all_subscriptions_are_awaited_and_an_unread_message_fails_on_drop() {
 
 #[test]
 fn require_all_rejects_missing_unsent_and_departed_members() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let by = vec![b.address()];
         let unacknowledged = Err(SendError::Unacknowledged { by: by.clone() });
-        let _unread = ["t", "u"].map(|name| b.topic::<String>(name).subscribe());
+        let _unread = each(["t", "u"].map(|name| b.topic::<String>(name).subscribe())).await;
         let text = "x".repeat(45_000);
         let topic = a.topic::<String>("t");
         assert_eq!(topic.publish_and_wait(&text).await.unwrap().require_all(), unacknowledged);
@@ -68,10 +69,10 @@ fn require_all_rejects_missing_unsent_and_departed_members() {
 
 #[test]
 fn member_is_not_subscribed_after_its_subscriber_panicked() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         net.allow_panics();
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         tokio::spawn(async move { assert!(subscription.next().await.is_none(), "deliberate") });
         let topic = a.topic::<u8>("t");
         assert_eq!(topic.publish_and_wait(&1).await.unwrap().failed, [b.address()]);
@@ -82,11 +83,11 @@ fn member_is_not_subscribed_after_its_subscriber_panicked() {
 
 #[test]
 fn publisher_awaits_its_own_subscription_unless_echo_is_off() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, _b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
         assert_eq!(topic.publish_and_wait(&1).await.unwrap().not_subscribed.len(), 2);
-        let mut own = topic.subscribe();
+        let mut own = topic.subscribe().await;
         let outcome = topic.clone().echo(false).publish_and_wait(&2).await.unwrap();
         assert_eq!(outcome.not_subscribed.len(), 2);
 
@@ -99,10 +100,10 @@ fn publisher_awaits_its_own_subscription_unless_echo_is_off() {
 
 #[test]
 fn batch_is_limited_and_fails_as_a_whole() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         let first = begin(topic.publish_and_wait(&1)).await;
         let second = begin(topic.publish_and_wait(&2)).await;
         topic.publish(&3).await.unwrap();
@@ -119,12 +120,12 @@ fn batch_is_limited_and_fails_as_a_whole() {
 
 #[test]
 fn deferred_message_is_consumed_by_its_receipt_and_fails_if_that_is_dropped() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let config = Config::udp().on_top("FORK").unwrap();
         let builder = |name| net.host(name).builder_with(config.clone());
         let (b, mut events) = builder("B").connect("test").await.unwrap();
         let a = join(builder("A")).await;
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         let mut forked = b.fork("s", "c").unwrap().subscribe();
         for dropped in [None, Some(0), Some(1), Some(2)] {
             a.send(Message::multicast("x")).await.unwrap();
@@ -154,10 +155,10 @@ fn deferred_message_is_consumed_by_its_receipt_and_fails_if_that_is_dropped() {
 
 #[test]
 fn acknowledgement_waits_for_an_earlier_deferred_message() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
-        let mut subscription = b.topic::<u8>("t").subscribe();
+        let mut subscription = b.topic::<u8>("t").subscribe().await;
         topic.publish(&1).await.unwrap();
         assert_eq!(value(subscription.next().await), Ok(1));
         let receipt = subscription.defer();
@@ -170,7 +171,7 @@ fn acknowledgement_waits_for_an_earlier_deferred_message() {
 
 #[test]
 fn subscription_of_a_builder_receives_the_messages_of_the_first_view() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (_, [a, _b]) = start(&net, voter).await;
         let mut views = a.views();
         tokio::spawn(async move {
@@ -199,7 +200,7 @@ fn subscription_of_a_builder_receives_the_messages_of_the_first_view() {
 #[test]
 fn subscription_keeps_its_member_in_the_group() {
     for is_before_join in [false, true] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let a = join(net.host("A").builder()).await;
             let mut builder = net.host("B").builder();
             let mut subscription = if is_before_join {
@@ -207,7 +208,7 @@ fn subscription_keeps_its_member_in_the_group() {
                 drop(join(builder).await);
                 subscription
             } else {
-                join(builder).await.topic::<u8>("t").subscribe()
+                join(builder).await.topic::<u8>("t").subscribe().await
             };
             sleep(secs(10)).await;
             a.topic::<u8>("t").publish(&1).await.unwrap();
@@ -220,11 +221,11 @@ fn subscription_keeps_its_member_in_the_group() {
 
 #[test]
 fn dropping_50_000_subscriptions_takes_about_as_long_as_creating_them() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = b.topic::<u8>("t");
         let began = Instant::now();
-        let mut subscriptions = Vec::from_iter((0..50_000).map(|_| topic.subscribe()));
+        let mut subscriptions = join_all((0..50_000).map(|_| topic.subscribe())).await;
         let creating = began.elapsed();
         a.topic::<u8>("t").publish(&1).await.unwrap();
         for subscription in &mut subscriptions {

@@ -1,7 +1,7 @@
 //! A subscription that starts from another member's state.
 
 use super::{config, pair, value};
-use crate::simulated::{join, ms, secs, simulate, size, start, until};
+use crate::simulated::{each, join, ms, secs, simulate_topics, size, start, until};
 use rgroups::topic::{Gap, Item, Overflow, Subscription};
 use rgroups::{Channel, Config};
 use tokio::task::JoinHandle;
@@ -46,12 +46,12 @@ fn joiners_under_load_get_exactly_the_messages_that_the_state_lacks() {
     let plain = Config::from_plan(config().plan().clone().without("STATE_TRANSFER"));
     let ordered = config().with_total_order().unwrap();
     for (config, loss) in [(plain, 0.0), (config(), 0.02), (ordered, 0.0)] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let builder = |name| net.host(name).builder_with(config.clone());
             // The first member of the view has no state.
             let a = join(builder("A")).await;
             let b = join(builder("B")).await;
-            let mut first = b.topic::<Update>("t").subscribe();
+            let mut first = b.topic::<Update>("t").subscribe().await;
             assert_eq!(first.fetch_state::<State>(secs(20)).await, Ok(None));
             let mut replicas = vec![spawn_replica(first, [0, 0])];
             tokio::spawn(publish_updates(a.clone(), 0));
@@ -63,7 +63,7 @@ fn joiners_under_load_get_exactly_the_messages_that_the_state_lacks() {
             let _c = join(early).await;
             let d = join(builder("D")).await;
             net.set_loss(loss);
-            for mut subscription in [before_join, d.topic::<Update>("t").subscribe()] {
+            for mut subscription in [before_join, d.topic::<Update>("t").subscribe().await] {
                 let state = subscription.fetch_state::<State>(secs(20)).await.unwrap().unwrap();
                 assert!(state != [0, 0] && state != [UPDATES; 2], "not under load: {state:?}");
                 replicas.push(spawn_replica(subscription, state));
@@ -77,10 +77,10 @@ fn joiners_under_load_get_exactly_the_messages_that_the_state_lacks() {
 
 #[test]
 fn only_a_subscription_that_has_fetched_the_state_is_asked_for_it() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
-        let mut at_a = a.topic::<u8>("t").subscribe();
-        let mut at_b = b.topic::<u8>("t").subscribe();
+        let mut at_a = a.topic::<u8>("t").subscribe().await;
+        let mut at_b = b.topic::<u8>("t").subscribe().await;
         assert_eq!(at_b.fetch_state::<u8>(secs(5)).await, Ok(None));
         assert!(at_a.try_next().is_none());
 
@@ -103,12 +103,12 @@ fn only_a_subscription_that_has_fetched_the_state_is_asked_for_it() {
 
 #[test]
 fn next_member_provides_the_state_if_the_first_refuses() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         let c = join(net.host("C").builder_with(config())).await;
         until(|| size(&b) == 3).await;
         let [mut at_a, mut at_b, mut at_c] =
-            [&a, &b, &c].map(|channel| channel.topic::<Update>("t").subscribe());
+            each([&a, &b, &c].map(|channel| channel.topic::<Update>("t").subscribe())).await;
         assert_eq!(at_b.fetch_state::<State>(secs(5)).await, Ok(None));
         spawn_replica(at_b, [3, 4]);
         assert_eq!(at_a.fetch_state::<State>(secs(5)).await, Ok(Some([3, 4])));
@@ -120,7 +120,7 @@ fn next_member_provides_the_state_if_the_first_refuses() {
 
 /// Sums the messages, and fetches the sum at the start and after each gap. Returns it when idle.
 async fn replicate_sum(channel: Channel, mut sum: u32) -> u32 {
-    let mut subscription = channel.topic::<u32>("t").subscribe();
+    let mut subscription = channel.topic::<u32>("t").subscribe().await;
     loop {
         if let Some(fetched) = subscription.fetch_state(secs(30)).await.expect("fetched") {
             sum = fetched;
@@ -139,7 +139,7 @@ async fn replicate_sum(channel: Channel, mut sum: u32) -> u32 {
 #[test]
 fn largest_subgroup_keeps_its_state_in_a_merge() {
     for isolated in 0..3 {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let (mut hosts, mut channels): (_, [Channel; 3]) = start(&net, |builder| builder).await;
             hosts.rotate_left(isolated);
             channels.rotate_left(isolated);
@@ -177,7 +177,7 @@ fn restart_during_a_pause_of_the_other_replica_keeps_the_state() {
 #[test]
 fn subscribers_that_start_together_agree_on_the_first_state() {
     for delay in 0..12 {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let (_, [a, b, _c, _d, _e]) = start(&net, |builder| builder).await;
             let younger = tokio::spawn(replicate_sum(b, 1));
             sleep(ms(delay)).await;
@@ -188,7 +188,7 @@ fn subscribers_that_start_together_agree_on_the_first_state() {
 
 /// Provides the state 5 to each requester, after `delay`.
 async fn provide_after(channel: &Channel, delay: std::time::Duration) {
-    let mut subscription = channel.topic::<u32>("t").subscribe();
+    let mut subscription = channel.topic::<u32>("t").subscribe().await;
     subscription.fetch_state::<u32>(secs(60)).await.expect("fetched");
     tokio::spawn(async move {
         while let Some(Item::StateRequest(request)) = subscription.next().await {
@@ -199,13 +199,13 @@ async fn provide_after(channel: &Channel, delay: std::time::Duration) {
 }
 
 async fn fetch(channel: &Channel) -> Result<Option<u32>, rgroups::topic::TopicError> {
-    channel.topic::<u32>("t").subscribe().fetch_state(secs(20)).await
+    channel.topic::<u32>("t").subscribe().await.fetch_state(secs(20)).await
 }
 
 #[test]
 fn last_provider_responds_before_it_leaves_and_its_crash_is_an_error() {
     for crashes in [false, true] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b] = pair(&net, |builder| builder).await;
             provide_after(&a, secs(3)).await;
             let stop = async {
@@ -220,7 +220,7 @@ fn last_provider_responds_before_it_leaves_and_its_crash_is_an_error() {
 
 #[test]
 fn slow_provider_is_bypassed_and_a_local_one_is_asked() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder).await;
         provide_after(&a, secs(30)).await;
         provide_after(&b, ms(1)).await;
@@ -232,17 +232,17 @@ fn slow_provider_is_bypassed_and_a_local_one_is_asked() {
 #[test]
 fn messages_that_can_no_longer_follow_the_state_are_a_gap_and_fail() {
     for provider_overflows in [false, true] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b] = pair(&net, |builder| builder).await;
             let topic = a.topic::<u8>("t");
-            let mut requester = b.topic::<u8>("t").subscribe();
+            let mut requester = b.topic::<u8>("t").subscribe().await;
             if !provider_overflows {
                 for number in 0..10 {
                     topic.publish(&number).await.unwrap();
                 }
                 sleep(secs(1)).await;
             }
-            let mut provider = topic.subscribe().with_overflow(Overflow::DropOldest(2));
+            let mut provider = topic.subscribe().await.with_overflow(Overflow::DropOldest(2));
             assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
             let mut state = Vec::new();
             if provider_overflows {
@@ -289,13 +289,13 @@ fn spawn_collector(mut provider: Subscription<u8>, mut state: Vec<u8>, batch_siz
 
 #[test]
 fn merge_does_not_remove_earlier_messages_from_the_state() {
-    simulate(async |net| {
+    simulate_topics(async |net| {
         let (hosts, [a, b, c]) = start(&net, |builder| builder).await;
         let topic = a.topic::<u8>("t");
-        let mut provider = topic.subscribe();
+        let mut provider = topic.subscribe().await;
         assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
         spawn_collector(provider, Vec::new(), 1);
-        let mut requester = b.topic::<u8>("t").subscribe();
+        let mut requester = b.topic::<u8>("t").subscribe().await;
 
         topic.publish(&0).await.unwrap();
         c.topic::<u8>("t").publish(&1).await.unwrap();
@@ -323,12 +323,12 @@ fn merge_does_not_remove_earlier_messages_from_the_state() {
 #[test]
 fn state_lacks_exactly_the_messages_that_its_provider_failed_to_decode() {
     for batch_size in [1, 100] {
-        simulate(async |net| {
+        simulate_topics(async |net| {
             let [a, b] = pair(&net, |builder| builder).await;
-            let mut provider = a.topic::<u8>("t").subscribe();
+            let mut provider = a.topic::<u8>("t").subscribe().await;
             assert_eq!(provider.fetch_state::<Vec<u8>>(secs(5)).await, Ok(None));
             let topic = b.topic::<u16>("t");
-            let mut requester = topic.subscribe();
+            let mut requester = topic.subscribe().await;
             for number in [0, 1, 300, 301, 2, 302, 3, 303] {
                 topic.publish(&number).await.unwrap();
             }

@@ -16,7 +16,7 @@ fn topic(channel: &Channel) -> Topic<Bytes, Raw> {
 }
 
 pub(super) async fn read(channel: Channel) {
-    let mut subscription = topic(&channel).subscribe();
+    let mut subscription = topic(&channel).subscribe().await;
     while subscription.next().await.is_some() {}
 }
 

@@ -1,0 +1,172 @@
+//! The direct messages that wait for room in a window.
+
+use super::cost_of;
+use super::target::{Stream, Target};
+use crate::wire::envelope::AckRequest;
+use crate::{Cx, OpId, SendRefusal, SendToken, SyncLevel, Time, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// What a synchronous message asks for.
+#[derive(Clone, Debug)]
+pub(super) struct Confirmation {
+    pub(super) request: AckRequest,
+    /// The members to which it is restricted.
+    pub(super) subset: Option<Vec<Uuid>>,
+}
+
+/// What consecutive messages have in common.
+#[derive(Clone, Debug)]
+pub(super) struct Envelope {
+    pub(super) target: Target,
+    pub(super) confirmation: Option<Confirmation>,
+    /// See [`Message::serial`](crate::Message::serial).
+    pub(super) serial: u64,
+}
+
+impl Envelope {
+    pub(super) fn level(&self) -> Option<SyncLevel> {
+        self.confirmation.as_ref().map(|confirmation| confirmation.request.level)
+    }
+
+    /// Returns whether the message is a *barrier*, which must follow the earlier messages of all topics.
+    pub(super) fn is_barrier(&self) -> bool {
+        self.level() == Some(SyncLevel::OnContiguous)
+    }
+
+    pub(super) fn subset(&self) -> Option<&[Uuid]> {
+        self.confirmation.as_ref()?.subset.as_deref()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct WaitingMessage {
+    pub(super) envelope: Envelope,
+    /// An [entry](crate::wire::session::Entry).
+    pub(super) payload: Bytes,
+    /// `None` if the message is *accepted*: its send has completed.
+    pub(super) token: Option<SendToken>,
+    /// When it began to wait, until that has been reported.
+    pub(super) unreported_since: Option<Time>,
+}
+
+impl WaitingMessage {
+    pub(super) fn cost(&self) -> u64 {
+        cost_of(self.payload.len())
+    }
+
+    pub(super) fn op(&self) -> Option<OpId> {
+        self.token.as_ref().and_then(SendToken::op)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WaitingMessages {
+    /// The queues that are not empty.
+    queues: BTreeMap<Stream, VecDeque<WaitingMessage>>,
+    /// The streams in which each operation has a message.
+    operations: BTreeSet<(OpId, Stream)>,
+    /// The cost of the accepted messages.
+    accepted_bytes: u64,
+    /// The stream after which the next pass over the queues begins, so that none is always last.
+    pub(super) last_admitted: Stream,
+}
+
+impl WaitingMessages {
+    pub(super) fn push(&mut self, message: WaitingMessage) {
+        let stream = message.envelope.target.stream();
+        self.operations.extend(message.op().map(|op| (op, stream)));
+        if message.token.is_none() {
+            self.accepted_bytes += message.cost();
+        }
+        self.queues.entry(stream).or_default().push_back(message);
+    }
+
+    pub(super) fn remove(&mut self, stream: Stream, index: usize) -> Option<WaitingMessage> {
+        let queue = self.queues.get_mut(&stream)?;
+        let message = queue.remove(index)?;
+        if queue.is_empty() {
+            self.queues.remove(&stream);
+        }
+        if let Some(op) = message.op() {
+            self.operations.remove(&(op, stream));
+        }
+        if message.token.is_none() {
+            self.accepted_bytes -= message.cost();
+        }
+        Some(message)
+    }
+
+    /// Returns the stream and the index of a message of `op`.
+    pub(super) fn find(&self, op: OpId) -> Option<(Stream, usize)> {
+        let &(_, stream) = self.operations.range((op, (0, None))..).next().filter(|e| e.0 == op)?;
+        let index = self.queues.get(&stream)?.iter().position(|m| m.op() == Some(op))?;
+        Some((stream, index))
+    }
+
+    pub(super) fn accepted_bytes(&self) -> u64 {
+        self.accepted_bytes
+    }
+
+    pub(super) fn stream_count(&self) -> usize {
+        self.queues.len()
+    }
+
+    pub(super) fn head(&self, stream: Stream) -> Option<&WaitingMessage> {
+        self.queues.get(&stream)?.front()
+    }
+
+    /// Returns the first message of each queue.
+    pub(super) fn heads(&self) -> impl Iterator<Item = &WaitingMessage> {
+        self.queues.values().filter_map(VecDeque::front)
+    }
+
+    /// Returns the streams, starting with the one whose turn it is.
+    pub(super) fn streams_in_turn(&self) -> Vec<Stream> {
+        let mut streams: Vec<Stream> = self.queues.keys().copied().collect();
+        let first = streams.partition_point(|stream| *stream <= self.last_admitted);
+        streams.rotate_left(first);
+        streams
+    }
+
+    /// Returns the first message of each topic that has an accepted one with a serial number below `serial`.
+    pub(super) fn topics_accepted_before(&self, serial: u64) -> impl Iterator<Item = &WaitingMessage> {
+        let count = if self.accepted_bytes == 0 { 0 } else { self.queues.len() };
+        let topics = self.queues.iter().take(count).filter(|((_, dest), _)| dest.is_none());
+        topics.filter_map(move |(_, queue)| {
+            let mut earlier = queue.iter().take_while(|message| message.envelope.serial < serial);
+            queue.front().filter(|_| earlier.any(|message| message.token.is_none()))
+        })
+    }
+
+    /// Returns the streams whose first message has waited since `until` or earlier, each with that time and
+    /// its first operation. It returns a message only once.
+    pub(super) fn take_unreported(&mut self, until: Time) -> Vec<(Stream, Time, Option<OpId>)> {
+        let mut unreported = Vec::new();
+        for (stream, queue) in &mut self.queues {
+            let head = queue.front_mut();
+            if let Some(since) = head.and_then(|m| m.unreported_since.take_if(|at| *at <= until)) {
+                unreported.push((*stream, since, queue.iter().find_map(WaitingMessage::op)));
+            }
+        }
+        unreported
+    }
+
+    pub(super) fn refuse_all(&mut self, cx: &mut Cx<'_>) {
+        for message in core::mem::take(self).queues.into_values().flatten() {
+            cx.resolve_if_awaited(message.token, Err(SendRefusal::Closed));
+        }
+    }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        let messages = self.queues.values().flatten();
+        let accepted = messages.clone().filter(|message| message.token.is_none());
+        check.total(self.accepted_bytes, accepted.map(WaitingMessage::cost).sum(), "accepted bytes");
+        let operations = messages.filter_map(WaitingMessage::op).count();
+        check.total(self.operations.len(), operations, "waiting operations");
+        if check.is_at_rest() {
+            check.empty(self.queues.len(), "blocked routes");
+        }
+    }
+}
