@@ -153,7 +153,8 @@ fn between_topic_messages() {
         let members = cluster(&config, 2);
         let sender = &members[0].ch;
         let _unread = block_on(members[1].ch.topic::<u8>("quiet").subscribe());
-        let mut busy = block_on(members[1].ch.topic::<Bytes>("busy").with_codec::<Raw>().subscribe());
+        let mut busy =
+            block_on(members[1].ch.topic::<Bytes>("busy").with_codec::<Raw>().subscribe());
         std::thread::spawn(move || while block_on(busy.next()).is_some() {});
         // Let buffers and windows reach their working size.
         block_on(interleave(sender, async || {}));

@@ -128,14 +128,13 @@ impl StackPlan {
         self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1)
     }
 
-    /// Inserts ROUTES, with the credit and the `slow_member` policies of flow control. It lies directly below
-    /// RSVP if that sees whole messages, and otherwise on top. Does nothing if the plan has it already, or has
+    /// Inserts ROUTES, with the credit and the `slow_member` policies of flow control. It lies directly
+    /// [above delivery](StackPlan::insert_above_delivery), or above a COMPRESS that precedes RSVP. Does nothing if the plan has it already, or has
     /// no membership or reliable unicast.
     #[must_use]
     pub fn with_routes(mut self) -> Self {
-        let provides = |facility| {
-            self.protocols.iter().any(|p| p.build().spec().provides.contains(&facility))
-        };
+        let provides =
+            |facility| self.protocols.iter().any(|p| p.build().spec().provides.contains(&facility));
         if self.config::<RoutesConfig>().is_some()
             || !provides(Facility::Membership)
             || !provides(Facility::ReliableUnicast)
@@ -143,8 +142,10 @@ impl StackPlan {
             return self;
         }
         let config = RoutesConfig::of(self.config::<MfcConfig>(), self.config::<UfcConfig>());
-        let rsvp = self.position("RSVP").filter(|at| *at >= self.end_of_delivery());
-        self.protocols.insert(rsvp.unwrap_or(self.protocols.len()), config.into());
+        // ROUTES must be able to read the route of a message.
+        let compress = self.position("COMPRESS").filter(|_| !self.is_below("RSVP", "COMPRESS"));
+        let at = self.end_of_delivery().max(compress.map_or(0, |at| at + 1));
+        self.protocols.insert(at, config.into());
         self
     }
 

@@ -120,9 +120,10 @@ impl Protocol for Compress {
                 (m.to_bytes(), true)
             }
         };
-        // RSVP must be able to read the route of a frame.
+        // RSVP and ROUTES must be able to read the route of a frame.
         let hides_route = RouteFrame::has_magic(&original)
-            && cx.ask_below(|reply| crate::Query::SyncDefaults(reply)).is_some();
+            && (m.hints.contains(wire::Hints::DIRECT)
+                || cx.ask_below(|reply| crate::Query::SyncDefaults(reply)).is_some());
         if original.len() > self.max_size || hides_route {
             return Flow::Pass;
         }

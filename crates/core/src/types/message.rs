@@ -109,7 +109,8 @@ impl Message {
     /// Returns the [position](wire::session::Scope::Subscribers) of a received direct message.
     #[must_use]
     pub fn direct_position(&self) -> Option<u64> {
-        Some(self.serial).filter(|position| *position > 0 && self.hints.contains(wire::Hints::DIRECT))
+        Some(self.serial)
+            .filter(|position| *position > 0 && self.hints.contains(wire::Hints::DIRECT))
     }
 
     /// Returns the member that assigned the sequence number of this multicast from `src`, and that

@@ -124,7 +124,9 @@ impl Load {
             }
             Self::ReadBurst => {
                 for _ in 0..10_000 {
-                    tasks.spawn(read(subscribe("burst").await.with_overflow(Overflow::DropOldest(256))));
+                    tasks.spawn(read(
+                        subscribe("burst").await.with_overflow(Overflow::DropOldest(256)),
+                    ));
                 }
             }
             Self::PublishBurst => {

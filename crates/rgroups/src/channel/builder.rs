@@ -9,7 +9,6 @@ use crate::diag::Diagnostics;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
-use crate::types::carriers::{Carrier, Carriers};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
 use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
@@ -18,6 +17,7 @@ use crate::log::log;
 use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
 use crate::streamable::Decoder;
+use crate::types::carriers::{Carrier, Carriers};
 use crate::types::error::ConnectError;
 use crate::watch::Watch;
 use rgroups_core::node::{Node, NodeEnv, SendWindows};
@@ -601,7 +601,11 @@ impl ChannelBuilder {
             has_fork: self.config.plan().find("FORK").is_some(),
             has_direct_routes: routes.is_some(),
             carriers: Carriers {
-                default: if plan.suits_direct_topics() { Carrier::Direct } else { Carrier::Broadcast },
+                default: if plan.suits_direct_topics() {
+                    Carrier::Direct
+                } else {
+                    Carrier::Broadcast
+                },
                 ..self.carriers
             },
             has_jgroups_member: false.into(),

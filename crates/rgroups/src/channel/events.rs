@@ -249,7 +249,12 @@ mod tests {
             routes: Routes::default(),
             reported_incidents: crate::types::cursor::ReportedIncidents::default(),
             size_limits: crate::driver::size_limits::SizeLimits::default(),
-            inbox_limits: InboxLimits { exempt: 1000, credit_per_sender: 0, direct_credit: 0, report_threshold },
+            inbox_limits: InboxLimits {
+                exempt: 1000,
+                credit_per_sender: 0,
+                direct_credit: 0,
+                report_threshold,
+            },
             stuck_reader_timeout: None,
             view: Watch::default(),
             ended: Watch::new(ChannelStatus::Running),

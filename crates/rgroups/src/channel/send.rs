@@ -156,7 +156,8 @@ impl Channel {
             // The operation waits in its send queue, so that later sends cannot overtake it.
             let op = commands.next_op();
             let dest = dest_of(&message).map(|to| to.0);
-            let path = Path { is_one_way, skips_gate, is_direct, ..Path::new(route.clone(), dest, cost) };
+            let path =
+                Path { is_one_way, skips_gate, is_direct, ..Path::new(route.clone(), dest, cost) };
             let send = send::SendRequest { op: Some(op), deadline, ..message.clone().into() };
             let wait = self.shared().routes.blocked_sends.begin(op);
             let result =

@@ -23,10 +23,12 @@ impl Budget {
     pub(super) fn check(&mut self, shared: &Shared, node: &Node) {
         let others = accounts(node).filter(|a| Address(a.peer) != shared.local);
         let members = node.stack().group().members().iter();
-        let sessions = members.filter(|m| **m != shared.local.0 && has_direct_routes(**m)).count() as u64;
+        let sessions =
+            members.filter(|m| **m != shared.local.0 && has_direct_routes(**m)).count() as u64;
         // A session has a pool, and a reserve of the same size.
         let direct_credit = shared.inbox_limits.direct_credit.saturating_mul(2 * sessions);
-        let total_credit = others.fold(direct_credit, |total, account| total.saturating_add(account.max));
+        let total_credit =
+            others.fold(direct_credit, |total, account| total.saturating_add(account.max));
         let exceeds = total_credit > self.bytes;
         if exceeds && !self.exceeded {
             log!(warn, shared, code = "RG0414";

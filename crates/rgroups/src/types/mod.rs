@@ -1,9 +1,9 @@
 //! The values and errors of the public API.
 
 pub(crate) mod address;
+pub(crate) mod carriers;
 pub mod codes;
 pub(crate) mod config_report;
-pub(crate) mod carriers;
 pub(crate) mod cursor;
 pub(crate) mod diagnose;
 pub(crate) mod error;

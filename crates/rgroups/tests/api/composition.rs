@@ -222,7 +222,8 @@ fn codec_is_replaceable_for_rpcs_topics_and_maps() {
         assert_eq!(raw.unwrap().into_first().unwrap().1, "42");
 
         let topic = b.topic::<Vec<u8>>("t");
-        let (mut cbor, mut json) = (topic.subscribe().await, topic.with_codec::<Json>().subscribe().await);
+        let (mut cbor, mut json) =
+            (topic.subscribe().await, topic.with_codec::<Json>().subscribe().await);
         a.topic("t").with_codec::<Json>().publish(&[1, 2]).await.unwrap();
         assert_eq!(json.next().await.unwrap().into_message().unwrap().value, [1, 2]);
         assert!(matches!(cbor.next().await, Some(Item::Gap(Gap::Decode { .. }))));

@@ -80,7 +80,12 @@ async fn read(mut subscription: Subscription<Value>, publishers: usize, mut rng:
 }
 
 /// Spawns the task of a member, which returns the longest wait of its publisher.
-fn spawn_task(channel: &Channel, subscription: Subscription<Value>, plan: Plan, rng: &mut Rng) -> tokio::task::JoinHandle<Duration> {
+fn spawn_task(
+    channel: &Channel,
+    subscription: Subscription<Value>,
+    plan: Plan,
+    rng: &mut Rng,
+) -> tokio::task::JoinHandle<Duration> {
     let topic = channel.topic::<Value>("t").echo(false);
     let reading = read(subscription, size(channel) - 1, Rng::new(rng.next_u64()));
     let publishing = publish(topic, plan.pause_probability, Rng::new(rng.next_u64()));

@@ -221,7 +221,10 @@ fn all_streams_end_on_close_or_crash() {
             }
             assert_eq!(watching.await, (1, 1, 1));
             assert_eq!((changes.count().await, messages.count().await), (1, 1), "unread items");
-            assert_eq!((replica.changes().count().await, topic.subscribe().await.count().await), (0, 0));
+            assert_eq!(
+                (replica.changes().count().await, topic.subscribe().await.count().await),
+                (0, 0)
+            );
             assert_eq!(failure(map.put(1, 2).await), CoordinationErrorKind::Closed);
             assert!(topic.publish(&2).await.is_err());
         });
@@ -240,7 +243,9 @@ fn rolling_restart_under_load_abandons_no_request() {
                 let servers = view.members().iter().filter(|m| **m != client.address());
                 match client.call(*servers.cycle().nth(target).unwrap(), WORK, &50).await {
                     Ok(value) => results.borrow_mut().push(value),
-                    Err(CallError::Rpc(RpcError::ShuttingDown(_) | RpcError::NotMember(_))) => {}
+                    Err(CallError::Rpc(RpcError::ShuttingDown(_) | RpcError::NotMember(_))) => {
+                        sleep(ms(1)).await;
+                    }
                     Err(error) => panic!("{error}"),
                 }
             }
@@ -249,7 +254,9 @@ fn rolling_restart_under_load_abandons_no_request() {
             let mut restarted = Vec::new();
             for (host, member) in hosts.iter().zip(members) {
                 sleep(secs(1)).await;
+                let began = net.elapsed();
                 member.shutdown(secs(10)).await.unwrap();
+                println!("took {:?}", net.elapsed() - began);
                 restarted.push(join(worker(host.builder())).await);
             }
             until(|| size(&client) == 4).await;

@@ -34,11 +34,16 @@ thread_local! {
 /// Like [`simulate`], once with direct topics and once with broadcast ones. The latter applies to the members
 /// that are started by [`join`], or from [`with_carrier`].
 pub(crate) fn simulate_topics(test: impl AsyncFn(TestNet)) {
-    for broadcasts in [false, true] {
-        println!("topics: {}", if broadcasts { "broadcast" } else { "direct" });
-        BROADCASTS.set(broadcasts);
-        simulate(&test);
-    }
+    println!("topics: direct");
+    simulate(&test);
+    simulate_broadcast_topics(&test);
+}
+
+/// Like [`simulate_topics`], without the run with direct topics.
+pub(crate) fn simulate_broadcast_topics(test: impl AsyncFnOnce(TestNet)) {
+    println!("topics: broadcast");
+    BROADCASTS.set(true);
+    simulate(test);
     BROADCASTS.set(false);
 }
 

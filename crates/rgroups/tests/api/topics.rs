@@ -1,6 +1,8 @@
 //! Typed topics: delivery, ordering and backpressure.
 
-use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, start, until};
+use crate::simulated::{
+    begin, broadcasts, each, join, ms, secs, simulate_topics, size, start, until,
+};
 use crate::warnings;
 use futures_util::{SinkExt, StreamExt, stream};
 use rgroups::rpc::Method;
@@ -83,7 +85,8 @@ fn publisher_chooses_whether_it_receives_its_own_messages() {
                 |name| net.host(name).builder_with(config.clone()).discard_own_messages(discard);
             let (a, b) = (join(builder("A")).await, join(builder("B")).await);
             let topic = b.topic::<u32>("t");
-            let (mut own, mut other) = (topic.subscribe().await, a.topic::<u32>("t").subscribe().await);
+            let (mut own, mut other) =
+                (topic.subscribe().await, a.topic::<u32>("t").subscribe().await);
             topic.clone().echo(false).publish(&1).await.unwrap();
             topic.publish(&2).await.unwrap();
             assert_eq!([next(&mut other).await, next(&mut other).await], [1, 2]);
@@ -158,7 +161,9 @@ fn stalled_subscription_blocks_the_publisher_and_is_logged_by_its_member() {
         (Config::from_plan(StackPlan::udp_new()), 7_000, 0),
     ] {
         simulate_topics(async |net| {
-            let name = format!("subscriber of {count} messages");
+            let name = format!("subscriber of {count} messages {}", broadcasts());
+            // The window of a direct topic counts only bytes.
+            let count = if broadcasts() || len > 0 { count } else { 2 * count };
             let a = join(net.host("publisher").builder_with(config.clone())).await;
             let b = join(net.host(&name).builder_with(config.clone())).await;
             let (stalled, mut active) =
@@ -186,7 +191,8 @@ fn subscription_with_a_small_backlog_is_not_logged_as_stalled() {
     simulate_topics(async |net| {
         let (_, [a]) = start(&net, |builder| builder).await;
         let b = join(net.host("occasional reader").builder()).await;
-        let _unread = each(["small", "large"].map(|name| b.topic::<Padded>(name).subscribe())).await;
+        let _unread =
+            each(["small", "large"].map(|name| b.topic::<Padded>(name).subscribe())).await;
         publish(a.topic("small"), 2, 50_000).await;
         sleep(secs(10)).await;
         // Warnings are recorded in order, so one about the small backlog would be the first.
@@ -226,7 +232,8 @@ fn small_and_fragmented_messages_arrive_in_order_on_every_stack() {
             let [a, b, _without_subscription] = start_with(&net, &config).await;
             net.set_loss(0.01);
             for (count, len) in [(300, 1), (12, 1_000_000)] {
-                let (mut at_a, mut at_b) = (a.topic("t").subscribe().await, b.topic("t").subscribe().await);
+                let (mut at_a, mut at_b) =
+                    (a.topic("t").subscribe().await, b.topic("t").subscribe().await);
                 tokio::join!(
                     publish(b.topic("t"), count, len),
                     receive(&mut at_a, count, len),

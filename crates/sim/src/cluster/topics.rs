@@ -113,7 +113,9 @@ impl Cluster {
             }
             AppEvent::Blocked { op: Some(op), .. } => return PUBLISH_OP_IDS.contains(&op.0),
             AppEvent::Notice(notice) => {
-                let Some(MessagesMissed { from, route }) = notice.body.get() else { return false };
+                let Some(MessagesMissed { from, route, .. }) = notice.body.get() else {
+                    return false;
+                };
                 TopicEvent::Gap { from: *from, topic: route.as_ref().and_then(topic_of) }
             }
             _ => return false,

@@ -38,9 +38,9 @@ use crate::wire::route::{Route, RouteFrame};
 use crate::wire::session::{RouteHash, SessionId};
 use crate::wire::{Hints, ProtId};
 use crate::{
-    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
-    MembershipEvent, Message, MessageRun, Notice, PeerChange, Pool, Protocol, Query, Replied,
-    RouteEvent, RunFlow, ServiceId, Spec, TimerKey, Traffic, Uuid, VecMap, ViewChange,
+    AckEvent, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group,
+    Interests, MembershipEvent, Message, MessageRun, Notice, PeerChange, Pool, Protocol, Query,
+    Replied, RouteEvent, RunFlow, ServiceId, Spec, TimerKey, Traffic, Uuid, VecMap, ViewChange,
 };
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -91,8 +91,8 @@ impl RoutesConfig {
 /// The content of [`AckEvent::Addressed`].
 #[derive(Clone, Debug)]
 pub struct Addressed {
-    /// The hash of the topic.
-    pub route: RouteHash,
+    /// The hash of the topic, unless a higher layer has made its frame unreadable.
+    pub route: Option<RouteHash>,
     /// The id of the send, if the message is synchronous.
     pub id: Option<u64>,
     /// The addressees that want the topic.
@@ -129,6 +129,8 @@ pub struct MessagesMissed {
     pub from: Uuid,
     /// The route, or `None` for all.
     pub route: Option<Route>,
+    /// Whether the cause is a separation, which has just ended.
+    pub is_reunion: bool,
 }
 
 impl MessagesMissed {
@@ -540,7 +542,8 @@ fn schedule_report(session: &Session, cx: &mut Cx<'_>) {
     if session.is_report_urgent() {
         cx.arm_if_idle(SEND, cx.now);
     } else if session.has_report() {
-        let delay = if session.peer_blocked_on.is_some() { BLOCKED_REPORT_DELAY } else { REPORT_DELAY };
+        let delay =
+            if session.peer_blocked_on.is_some() { BLOCKED_REPORT_DELAY } else { REPORT_DELAY };
         cx.arm_by(REPORT, cx.now + delay);
     }
 }

@@ -12,7 +12,9 @@ use crate::types::capabilities::has_direct_routes;
 use crate::wire::route::same_route_len;
 use crate::wire::session::{LENGTH_LEN, Label, NO_WINDOW, RouteHash, Scope, write_message};
 use crate::wire::{Address, Body, Encode, Hints};
-use crate::{AckEvent, Cx, Dir, Message, MessageRun, OpId, Query, SendRefusal, SyncLevel, Uuid, Withdrawal};
+use crate::{
+    AckEvent, Cx, Dir, Message, MessageRun, OpId, Query, SendRefusal, SyncLevel, Uuid, Withdrawal,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -66,7 +68,8 @@ impl Routes {
             return cx.resolve_if_awaited(token, Err(SendRefusal::NotMember(to)));
         }
         let subset = message.sync.take().and_then(|sync| sync.to);
-        let confirmation = message.headers.ack_request().map(|request| Confirmation { request, subset });
+        let confirmation =
+            message.headers.ack_request().map(|request| Confirmation { request, subset });
         let payload = encode(&mut message, &target);
         let envelope = Envelope { target, confirmation, serial: message.serial };
         if self.admit_if_first(&envelope, core::slice::from_ref(&payload), cx) == 1 {
@@ -109,7 +112,12 @@ impl Routes {
     }
 
     /// Admits as many of `payloads` as fit, unless messages of their stream wait. Returns their number.
-    fn admit_if_first(&mut self, envelope: &Envelope, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
+    fn admit_if_first(
+        &mut self,
+        envelope: &Envelope,
+        payloads: &[Bytes],
+        cx: &mut Cx<'_>,
+    ) -> usize {
         let target = &envelope.target;
         if target.class.needs_credit() && self.waiting.head(target.stream()).is_some() {
             return 0;
@@ -149,7 +157,8 @@ impl Routes {
         blocking.retain(|(peer, window)| !self.fits(*peer, *window, message.cost()));
         for earlier in self.overtaken_by(envelope, &addressees) {
             let windows = self.addressees(&earlier.envelope.target, earlier.envelope.subset());
-            let full = windows.iter().filter(|(peer, window)| !self.fits(*peer, *window, earlier.cost()));
+            let full =
+                windows.iter().filter(|(peer, window)| !self.fits(*peer, *window, earlier.cost()));
             blocking.extend(full.copied());
         }
         blocking.sort_unstable();
@@ -167,7 +176,8 @@ impl Routes {
         envelope: &'a Envelope,
         addressees: &'a [(Uuid, RouteHash)],
     ) -> impl Iterator<Item = &'a WaitingMessage> {
-        let earlier = envelope.is_barrier().then(|| self.waiting.topics_accepted_before(envelope.serial));
+        let earlier =
+            envelope.is_barrier().then(|| self.waiting.topics_accepted_before(envelope.serial));
         earlier.into_iter().flatten().filter(move |head| {
             let others = self.addressees(&head.envelope.target, None);
             others.iter().any(|(other, _)| addressees.iter().any(|(peer, _)| peer == other))
@@ -231,12 +241,13 @@ impl Routes {
         if !self.has_rsvp || addressees.is_empty() && envelope.confirmation.is_none() {
             return;
         }
-        // RSVP counts the messages whose frame it cannot read as raw.
-        let route = if target.is_opaque() { 0 } else { target.route };
+        let route = (!target.is_opaque()).then_some(target.route);
         let subscribers: SmallVec<_> = addressees.iter().map(|(peer, _)| *peer).collect();
         let mut former = Vec::new();
         if envelope.level() == Some(SyncLevel::OnDeliver) {
-            former = cx.ask_above(|reply| Query::UnconfirmedAddressees(route, reply)).unwrap_or_default();
+            former = cx
+                .ask_above(|reply| Query::UnconfirmedAddressees(target.route, reply))
+                .unwrap_or_default();
             former.retain(|peer| {
                 !subscribers.contains(peer)
                     && self.sessions.contains_key(peer)
@@ -246,7 +257,10 @@ impl Routes {
             addressees.extend(former.iter().map(|peer| (*peer, NO_WINDOW)));
         }
         let id = envelope.confirmation.as_ref().map(|confirmation| confirmation.request.id);
-        cx.raise(Dir::Up, AckEvent::Addressed(Box::new(Addressed { route, id, subscribers, former })));
+        cx.raise(
+            Dir::Up,
+            AckEvent::Addressed(Box::new(Addressed { route, id, subscribers, former })),
+        );
     }
 
     /// Makes the open chunk one that can take messages with this envelope.

@@ -143,8 +143,12 @@ impl Routes {
                 }
                 return Some(());
             }
-            FrameKind::Abandon { route } => return session.partial_messages.remove(&route).map(drop),
-            FrameKind::Blocked => session.note_peer_blocked(read_hashes(&payload)?.collect(), cx.now),
+            FrameKind::Abandon { route } => {
+                return session.partial_messages.remove(&route).map(drop);
+            }
+            FrameKind::Blocked => {
+                session.note_peer_blocked(read_hashes(&payload)?.collect(), cx.now)
+            }
             FrameKind::Report { received } => {
                 read_credits(&payload)?.for_each(|(window, n)| session.credit(window, n, cx.now));
                 session.confirm(peer, received, cx);
@@ -153,11 +157,12 @@ impl Routes {
                 cx.mark_if(Mark::ReunitedPublisherUnaware, || {
                     session.may_lack_messages && !has_lost_messages
                 });
-                if has_lost_messages && session.id.resets > 0 && !session.may_lack_messages {
+                let is_reunion = session.may_lack_messages || session.id.resets == 0;
+                if has_lost_messages && !is_reunion {
                     cx.raise(Dir::Up, AckEvent::MissedDirect);
                 }
                 if core::mem::take(&mut session.may_lack_messages) || has_lost_messages {
-                    MessagesMissed { from: peer, route: None }.notify(cx);
+                    MessagesMissed { from: peer, route: None, is_reunion }.notify(cx);
                 }
             }
             FrameKind::Ping => {}
@@ -170,7 +175,8 @@ impl Routes {
             FrameKind::Subscribe => session.interest.add(read_hashes(&payload)?),
             FrameKind::Unsubscribe => session.interest.remove(read_hashes(&payload)?),
         }
-        session.is_report_requested |= !matches!(kind, FrameKind::Report { .. } | FrameKind::Blocked);
+        session.is_report_requested |=
+            !matches!(kind, FrameKind::Report { .. } | FrameKind::Blocked);
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);
         Some(())
@@ -178,7 +184,13 @@ impl Routes {
 
     /// Appends a message to `arrivals`. Returns `None` if it is malformed.
     #[inline]
-    fn add_entry(&mut self, peer: Uuid, entry: Entry, arrivals: &mut Arrivals, cx: &mut Cx<'_>) -> Option<()> {
+    fn add_entry(
+        &mut self,
+        peer: Uuid,
+        entry: Entry,
+        arrivals: &mut Arrivals,
+        cx: &mut Cx<'_>,
+    ) -> Option<()> {
         match entry {
             Entry::Plain(payload) => {
                 if !arrivals.decoded.is_empty() {

@@ -143,7 +143,8 @@ impl Scheduler {
     /// Passes the turn on while it belongs to a barrier that would overtake another topic.
     fn yield_to_earlier_topics(&mut self) {
         let mut earliest = None;
-        while let Some(next) = self.turns.front().and_then(|key| self.queues.get(key)?.first_messages())
+        while let Some(next) =
+            self.turns.front().and_then(|key| self.queues.get(key)?.first_messages())
             && next.is_barrier
             && Some(next.position) > *earliest.get_or_insert_with(|| self.earliest_position())
         {
@@ -164,7 +165,9 @@ impl Scheduler {
             Content::Subscribe { .. } => FrameKind::Subscribe,
             Content::Unsubscribe => FrameKind::Unsubscribe,
             Content::Chunk(Messages { label, .. }) => FrameKind::Chunk(label),
-            Content::Large(Messages { label, route, .. }) => FrameKind::Slice { label, route, is_last },
+            Content::Large(Messages { label, route, .. }) => {
+                FrameKind::Slice { label, route, is_last }
+            }
         };
         let length = payload.len() as u64;
         queue.is_started = !is_last;
@@ -293,7 +296,9 @@ mod tests {
     /// Returns the route, or 0, and the length of each frame.
     fn drain(scheduler: &mut Scheduler) -> Vec<(RouteHash, usize)> {
         let frames = core::iter::from_fn(|| scheduler.pop(1_000));
-        frames.map(|frame| (frame.content.messages().map_or(0, |m| m.route), frame.payload.len())).collect()
+        frames
+            .map(|frame| (frame.content.messages().map_or(0, |m| m.route), frame.payload.len()))
+            .collect()
     }
 
     #[test]

@@ -13,7 +13,8 @@ use super::windows::{RESERVE_PER_ROUTE, Windows};
 use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of};
 use crate::wire::route::Route;
 use crate::wire::session::{
-    CREDIT_LEN, FrameKind, HASH_LEN, RouteHash, SessionFrame, SessionId, write_credits, write_hashes,
+    CREDIT_LEN, FrameKind, HASH_LEN, RouteHash, SessionFrame, SessionId, write_credits,
+    write_hashes,
 };
 use crate::wire::{self, Body, Extension};
 use crate::{Cx, Time, Uuid};
@@ -169,12 +170,17 @@ impl Session {
     pub(super) fn may_lack_topics_before(&self, position: u64) -> bool {
         self.has_lost_messages
             || self.scheduler.earliest_position().is_some_and(|earliest| earliest < position)
-            || self.unconfirmed.iter().filter_map(Unconfirmed::messages).any(|m| m.precedes(position))
+            || self
+                .unconfirmed
+                .iter()
+                .filter_map(Unconfirmed::messages)
+                .any(|m| m.precedes(position))
     }
 
     /// Returns the bytes that delay a leave, and whose arrival the peer has not confirmed.
     pub(super) fn owed_bytes(&self) -> u64 {
-        let owed = self.unconfirmed.iter().filter(|frame| frame.content.is_some_and(|c| c.delays_leave()));
+        let owed =
+            self.unconfirmed.iter().filter(|frame| frame.content.is_some_and(|c| c.delays_leave()));
         self.scheduler.owed_bytes() + owed.map(|frame| frame.cost).sum::<u64>()
     }
 
@@ -182,7 +188,12 @@ impl Session {
     pub(super) fn send(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> (u64, u64) {
         let before = self.sent;
         if self.sent == 0 {
-            self.unconfirmed.push_back(Unconfirmed { number: 0, cost: 0, content: None, is_last: true });
+            self.unconfirmed.push_back(Unconfirmed {
+                number: 0,
+                cost: 0,
+                content: None,
+                is_last: true,
+            });
             let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
             self.send_frame(peer, open, Bytes::new(), cx);
         }
@@ -194,7 +205,8 @@ impl Session {
             self.send_ping(peer, cx);
         }
         if let Some(windows) = self.blocked_notice.as_mut().filter(|windows| !windows.is_empty()) {
-            let hashes = write_hashes(core::mem::take(windows).into_iter().take(frame_len / HASH_LEN));
+            let hashes =
+                write_hashes(core::mem::take(windows).into_iter().take(frame_len / HASH_LEN));
             self.send_frame(peer, FrameKind::Blocked, hashes, cx);
         }
         let mut expired = 0;
@@ -259,7 +271,11 @@ impl Session {
     }
 
     /// Replaces the windows for which messages wait. Returns whether one has exceeded its limit.
-    pub(super) fn review_stalls(&mut self, mut stalls: BTreeMap<RouteHash, Stall>, now: Time) -> bool {
+    pub(super) fn review_stalls(
+        &mut self,
+        mut stalls: BTreeMap<RouteHash, Stall>,
+        now: Time,
+    ) -> bool {
         for (window, stall) in &mut stalls {
             if let Some(earlier) = self.stalls.get(window) {
                 stall.since = earlier.since;
@@ -277,7 +293,9 @@ impl Session {
             self.blocked_notice = Some(full).filter(|full| !full.is_empty());
         }
         self.peer_blocked_on.take_if(|(_, expires)| *expires <= now);
-        self.stalls.values().any(|stall| stall.limit.is_some_and(|limit| now.since(stall.since) >= limit))
+        self.stalls
+            .values()
+            .any(|stall| stall.limit.is_some_and(|limit| now.since(stall.since) >= limit))
     }
 
     /// Records the peer's notice of full windows.
@@ -379,7 +397,8 @@ impl Session {
         for frame in self.unconfirmed.drain(..confirmed) {
             self.has_lost_messages = false;
             self.in_flight -= frame.cost;
-            if let Some(Content::Snapshot { version } | Content::Subscribe { version }) = frame.content
+            if let Some(Content::Snapshot { version } | Content::Subscribe { version }) =
+                frame.content
                 && frame.is_last
             {
                 self.confirmed_version = self.confirmed_version.max(version);
@@ -395,7 +414,7 @@ impl Session {
     pub(super) fn report_late_subscribes(&mut self, peer: Uuid, version: u64, cx: &mut Cx<'_>) {
         while let Some(entry) = self.late_subscribes.first_entry().filter(|e| *e.key() <= version) {
             for route in entry.remove() {
-                MessagesMissed { from: peer, route }.notify(cx);
+                MessagesMissed { from: peer, route, is_reunion: false }.notify(cx);
             }
         }
     }

@@ -54,7 +54,11 @@ impl Routes {
             let is_overdue = session.review_stalls(stalls.remove(&peer).unwrap_or_default(), now);
             if is_overdue && peer != local && session.next_exclusion <= now {
                 session.next_exclusion = now + REPEAT_EXCLUSION_AFTER;
-                cx.trace(|| Trace::UnverifiedSuspicion { member: peer, by: local, why: Evidence::NoCredit });
+                cx.trace(|| Trace::UnverifiedSuspicion {
+                    member: peer,
+                    by: local,
+                    why: Evidence::NoCredit,
+                });
                 excluded.push(peer);
             }
         }

@@ -83,7 +83,9 @@ impl Target {
 
     fn of_hash(route: RouteHash, dest: Option<Uuid>) -> Self {
         match dest {
-            Some(member) => Self::of_call(DirectCall { method: route, role: CallRole::OneWay }, member),
+            Some(member) => {
+                Self::of_call(DirectCall { method: route, role: CallRole::OneWay }, member)
+            }
             None => Self { route, echo: true, ..Self::default() },
         }
     }
@@ -94,7 +96,13 @@ impl Target {
             _ if serves_in_order(to) => IN_ORDER,
             _ => method,
         };
-        Self { route, dest: Some(to), class: Class::Call(role), echo: true, prefixes: SmallVec::new() }
+        Self {
+            route,
+            dest: Some(to),
+            class: Class::Call(role),
+            echo: true,
+            prefixes: SmallVec::new(),
+        }
     }
 
     pub(super) fn stream(&self) -> Stream {

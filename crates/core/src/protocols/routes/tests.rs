@@ -53,7 +53,10 @@ struct Members {
 impl Members {
     fn new(count: u64) -> Self {
         let start = |n: u64| {
-            let routes = Routes::new(RoutesConfig { max_credits: ByteSize(MAX_CREDITS), ..RoutesConfig::default() });
+            let routes = Routes::new(RoutesConfig {
+                max_credits: ByteSize(MAX_CREDITS),
+                ..RoutesConfig::default()
+            });
             let admission = Admission::new(AdmissionConfig::default());
             let layers: Vec<Box<dyn Protocol>> = vec![Box::new(routes), Box::new(admission)];
             TestStack::without_top_probe(n, tagged(n << 32, n, DIRECT_ROUTES), layers)
@@ -271,7 +274,11 @@ fn silent_peer_delays_one_subscribe_and_causes_a_gap_when_it_confirms_or_is_remo
             members.lose = Box::new(|_, _, _| false);
         }
         members.run(Duration::from_secs(10));
-        let gap = |number| MessagesMissed { from: members.id(2), route: Some(topic(number)) };
+        let gap = |number| MessagesMissed {
+            from: members.id(2),
+            route: Some(topic(number)),
+            is_reunion: false,
+        };
         assert_eq!(members.applications[1].gaps, [gap(1), gap(2)]);
     }
 }
@@ -294,7 +301,7 @@ fn lost_last_frame_resets_the_session_with_a_gap_only_if_it_had_messages() {
         members.lose = Box::new(|_, _, _| false);
         members.run(Duration::from_secs(5));
         assert_eq!(members.gauge(1, "session_resets"), 1);
-        let gap = MessagesMissed { from: members.id(PUBLISHER), route: None };
+        let gap = MessagesMissed { from: members.id(PUBLISHER), route: None, is_reunion: false };
         assert_eq!(members.applications[1].gaps, Vec::from_iter(loses_messages.then_some(gap)));
 
         members.publish(1, 20);

@@ -131,7 +131,10 @@ impl WaitingMessages {
     }
 
     /// Returns the first message of each topic that has an accepted one with a serial number below `serial`.
-    pub(super) fn topics_accepted_before(&self, serial: u64) -> impl Iterator<Item = &WaitingMessage> {
+    pub(super) fn topics_accepted_before(
+        &self,
+        serial: u64,
+    ) -> impl Iterator<Item = &WaitingMessage> {
         let count = if self.accepted_bytes == 0 { 0 } else { self.queues.len() };
         let topics = self.queues.iter().take(count).filter(|((_, dest), _)| dest.is_none());
         topics.filter_map(move |(_, queue)| {
@@ -162,7 +165,11 @@ impl WaitingMessages {
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
         let messages = self.queues.values().flatten();
         let accepted = messages.clone().filter(|message| message.token.is_none());
-        check.total(self.accepted_bytes, accepted.map(WaitingMessage::cost).sum(), "accepted bytes");
+        check.total(
+            self.accepted_bytes,
+            accepted.map(WaitingMessage::cost).sum(),
+            "accepted bytes",
+        );
         let operations = messages.filter_map(WaitingMessage::op).count();
         check.total(self.operations.len(), operations, "waiting operations");
         if check.is_at_rest() {

@@ -17,13 +17,23 @@ impl Rsvp {
     pub(super) fn record_addressees(&mut self, addressed: &Addressed, cx: &Cx<'_>) {
         let Addressed { route, id, subscribers, former } = addressed;
         let sync = id.and_then(|id| self.syncs.get_mut(&id));
-        self.ledger.record_addressees(*route, subscribers, sync.as_ref().map(|sync| sync.position));
+        match route {
+            Some(route) => {
+                self.ledger.record_addressees(
+                    *route,
+                    subscribers,
+                    sync.as_ref().map(|sync| sync.position),
+                );
+            }
+            None => self.ledger.forget_audiences(),
+        }
         let Some(sync) = sync else { return };
         let members = match sync.carrier {
             Carrier::Direct { is_subset: true } => sync.addressees.members().to_vec(),
             _ => {
                 let members = cx.group().members().iter().copied();
-                let mut visible: Vec<Uuid> = members.filter(|m| is_visible_to(*m, cx.local())).collect();
+                let mut visible: Vec<Uuid> =
+                    members.filter(|m| is_visible_to(*m, cx.local())).collect();
                 visible.sort_unstable();
                 visible
             }
@@ -31,7 +41,8 @@ impl Rsvp {
         // The view may have changed while the message waited.
         sync.addressees = Addressees::new(members);
         sync.addressees.settle(Status::Left, |m| !cx.is_member(m));
-        sync.addressees.settle(Status::NotSubscribed, |m| !subscribers.contains(&m) && !former.contains(&m));
+        sync.addressees
+            .settle(Status::NotSubscribed, |m| !subscribers.contains(&m) && !former.contains(&m));
         sync.begin_incidents(&self.ledger);
     }
 

@@ -342,7 +342,8 @@ impl Rsvp {
                     }
                 }
                 ReplyCondition::AwaitingArrivals(position) => {
-                    return cx.ask_below(|reply| Query::DirectArrived(position, reply)) != Some(false);
+                    return cx.ask_below(|reply| Query::DirectArrived(position, reply))
+                        != Some(false);
                 }
             };
         };
@@ -446,7 +447,8 @@ impl Rsvp {
                 let requests = &mut self.flushes.seqno_requests;
                 if !requests.contains_key(&(from, number)) {
                     let covers_unaddressed = *step == FlushStep::RequestSeqnos;
-                    let request = SeqnoRequest { condition: ReplyCondition::Received, covers_unaddressed };
+                    let request =
+                        SeqnoRequest { condition: ReplyCondition::Received, covers_unaddressed };
                     insert_bounded(requests, (from, number), request);
                 }
             }

@@ -110,7 +110,8 @@ impl Rsvp {
                 _ => Some(Lane::raw(source)),
             };
             if let Some(lane) = lane {
-                self.ledger.record_sent(Stream { route: lane.route, dest: run.to() }, run.is_direct);
+                self.ledger
+                    .record_sent(Stream { route: lane.route, dest: run.to() }, run.is_direct);
             }
             rest = &rest[same_route_len(rest)..];
         }

@@ -8,8 +8,8 @@ use super::forgotten::ForgottenStreams;
 use crate::types::capabilities::is_visible_to;
 use crate::types::incident::{Cause, Incident, Incidents, Scope};
 use crate::{PeerChange, SyncLevel, Uuid, VecMap, ViewChange};
-use alloc::collections::{BTreeMap, VecDeque};
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// The number of streams that are tracked exactly.
@@ -77,7 +77,8 @@ impl Record {
     /// Returns the audience, which makes this the record of a direct topic.
     fn audience(&mut self) -> &mut Audience {
         let forgotten_until = self.last_sent;
-        self.audience.get_or_insert_with(|| Box::new(Audience { forgotten_until, ..Audience::default() }))
+        self.audience
+            .get_or_insert_with(|| Box::new(Audience { forgotten_until, ..Audience::default() }))
     }
 
     /// Returns when the latest message that `member` is owed was sent.
@@ -182,6 +183,8 @@ pub(super) struct Ledger {
     /// The stream of the latest message, if the clock has not advanced since.
     latest: Option<Stream>,
     forgotten: Option<ForgottenStreams>,
+    /// Whether ROUTES can tell the topics apart. Otherwise their messages go to all members.
+    tracks_audiences: bool,
     /// The multicasts of all senders, as far as flushes are concerned. `last_sent` is unused.
     flushes: Record,
     /// The last two other members from which a multicast has arrived, and when.
@@ -202,6 +205,7 @@ impl Default for Ledger {
             records: BTreeMap::new(),
             latest: None,
             forgotten: None,
+            tracks_audiences: true,
             flushes: Record::default(),
             arrivals: [(Uuid::new(0, 0), 0); 2],
             peers: VecMap::new(),
@@ -229,8 +233,9 @@ impl Ledger {
     pub(super) fn record_sent(&mut self, stream: Stream, is_direct: bool) {
         if self.latest != Some(stream) {
             let now = self.clock;
+            let has_audience = is_direct && stream.dest.is_none() && self.tracks_audiences;
             let record = self.record(stream);
-            if is_direct && stream.dest.is_none() {
+            if has_audience {
                 record.audience();
             } else {
                 record.audience = None;
@@ -241,7 +246,15 @@ impl Ledger {
     }
 
     /// Records that `members` get messages of a direct topic. `position` is that of a synchronous one.
-    pub(super) fn record_addressees(&mut self, route: u64, members: &[Uuid], position: Option<u64>) {
+    pub(super) fn record_addressees(
+        &mut self,
+        route: u64,
+        members: &[Uuid],
+        position: Option<u64>,
+    ) {
+        if !self.tracks_audiences {
+            return;
+        }
         // A synchronous message follows all that were admitted before, although they may have later readings.
         let at = position.unwrap_or(self.clock);
         let record = self.record(Stream { route, dest: None });
@@ -252,9 +265,18 @@ impl Ledger {
         record.last_sent = record.last_sent.max(at);
     }
 
+    /// Treats all topics as broadcast from now on.
+    pub(super) fn forget_audiences(&mut self) {
+        if core::mem::take(&mut self.tracks_audiences) {
+            self.records.values_mut().for_each(|record| record.audience = None);
+        }
+    }
+
     /// Returns the members that have not confirmed the consumption of all they got on a direct topic.
     pub(super) fn unconfirmed_addressees(&self, route: u64) -> Vec<Uuid> {
-        let Some(record) = self.records.get(&Stream { route, dest: None }) else { return Vec::new() };
+        let Some(record) = self.records.get(&Stream { route, dest: None }) else {
+            return Vec::new();
+        };
         let is_unconfirmed = |(member, peer): &(&Uuid, &Peer)| {
             record.last_sent_to(**member, peer) > Some(record.consumed.max(peer.flushed))
         };
@@ -262,9 +284,15 @@ impl Ledger {
     }
 
     /// Records that `members` have consumed the messages of a direct topic up to `position`.
-    pub(super) fn confirm_addressees(&mut self, route: u64, members: impl Iterator<Item = Uuid>, position: u64) {
-        let Some(record) = self.records.get_mut(&Stream { route, dest: None }) else { return };
-        let last_addressed = &mut record.audience().last_addressed;
+    pub(super) fn confirm_addressees(
+        &mut self,
+        route: u64,
+        members: impl Iterator<Item = Uuid>,
+        position: u64,
+    ) {
+        let record = self.records.get_mut(&Stream { route, dest: None });
+        let Some(audience) = record.and_then(|record| record.audience.as_mut()) else { return };
+        let last_addressed = &mut audience.last_addressed;
         for member in members {
             if last_addressed.get(&member).is_some_and(|at| *at <= position) {
                 last_addressed.remove(&member);

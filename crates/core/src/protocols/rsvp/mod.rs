@@ -31,8 +31,8 @@ mod waiting;
 
 use crate::stack::query::SendCapacity;
 use crate::types::small_map::SmallMap;
-use crate::wire::{Hints, ProtId};
 use crate::wire::envelope::AckProbe;
+use crate::wire::{Hints, ProtId};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group,
     Interests, Mark, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow,
@@ -230,10 +230,15 @@ impl Protocol for Rsvp {
                 self.record_addressees(addressed, cx);
                 return Flow::Stop;
             }
-            (Dir::Up, &Event::Ack(AckEvent::SessionReset { peer, reunited_in, has_lost_messages })) => {
+            (
+                Dir::Up,
+                &Event::Ack(AckEvent::SessionReset { peer, reunited_in, has_lost_messages }),
+            ) => {
                 self.handle_session_reset(peer, reunited_in, has_lost_messages, cx);
             }
-            (Dir::Up, Event::Ack(AckEvent::MissedDirect)) => self.flushes.note_failure(cx.group().members()),
+            (Dir::Up, Event::Ack(AckEvent::MissedDirect)) => {
+                self.flushes.note_failure(cx.group().members())
+            }
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }
@@ -301,7 +306,9 @@ impl Protocol for Rsvp {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::UnconfirmedAddressees(route, reply) => reply.send(self.ledger.unconfirmed_addressees(*route)),
+            Query::UnconfirmedAddressees(route, reply) => {
+                reply.send(self.ledger.unconfirmed_addressees(*route))
+            }
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
             Query::SubsetBlockers(reply) if self.queued.len() >= MAX_QUEUED_COPIES => {
                 let oldest = self.queued.values().find_map(|copy| copy.dest);

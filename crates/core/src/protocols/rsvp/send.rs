@@ -91,7 +91,8 @@ impl Rsvp {
         self.last_id += 1;
         let id = self.last_id;
         msg.headers.put_extension(Extension::AckRequest(AckRequest { id, level }));
-        let short_id = if is_direct { None } else { self.short_id_for(msg, addressees.members(), cx) };
+        let short_id =
+            if is_direct { None } else { self.short_id_for(msg, addressees.members(), cx) };
         if let Some(id) = short_id {
             self.with_short_id.insert(self.last_id);
             msg.headers.put(ProtId::RSVP, Header::Rsvp(RsvpHeader { kind: RsvpKind::Request, id }));

@@ -46,7 +46,9 @@ pub(super) enum Carrier {
     Unicasts,
     Multicast(SyncMulticast),
     /// On a [direct topic](super::direct), to all subscribers or to those among some members.
-    Direct { is_subset: bool },
+    Direct {
+        is_subset: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,8 +139,10 @@ impl PendingSync {
                 && self.addressees.status(incident.member) == Some(Status::NotSubscribed)
         };
         let is_covered = |incident: &Incident| {
-            let is_addressed = !is_direct_subset || self.addressees.status(incident.member).is_some();
-            is_addressed && (self.level == SyncLevel::OnDeliver || incident.cause != Cause::LeftUnread)
+            let is_addressed =
+                !is_direct_subset || self.addressees.status(incident.member).is_some();
+            is_addressed
+                && (self.level == SyncLevel::OnDeliver || incident.cause != Cause::LeftUnread)
         };
         self.incidents =
             incidents.filter(|incident| is_covered(incident) && !is_harmless(incident));
@@ -442,9 +446,14 @@ impl Rsvp {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };
             if matches!(sync.carrier, Carrier::Direct { .. }) {
                 // A reunion resets the session, which ends the wait if the message was sent before.
-                sync.addressees.settle(Status::Left, |m| view.previous.as_ref().is_some_and(|p| p.contains(m)) && !view.contains(m));
+                sync.addressees.settle(Status::Left, |m| {
+                    view.previous.as_ref().is_some_and(|p| p.contains(m)) && !view.contains(m)
+                });
                 self.finish_if_complete(id, cx);
-            } else if sync.multicast().is_none_or(|multicast| multicast.addressed_view != Some(view.id)) {
+            } else if sync
+                .multicast()
+                .is_none_or(|multicast| multicast.addressed_view != Some(view.id))
+            {
                 sync.addressees.settle(Status::Left, |m| !view.keeps(m));
                 self.finish_if_complete(id, cx);
             } else {

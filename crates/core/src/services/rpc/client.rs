@@ -16,9 +16,9 @@ use super::{
 };
 use crate::types::capabilities;
 use crate::types::message::CallRole;
-use crate::wire::session::RouteHash;
 use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
+use crate::wire::session::RouteHash;
 use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use crate::{
     AppEvent, Cx, Dir, FlowEvent, Message, Mutant, Notice, OpId, SendRefusal, SendToken, TimerKey,

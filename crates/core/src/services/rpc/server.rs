@@ -20,10 +20,10 @@ use super::{
 use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::message::CallRole;
-use crate::wire::session::RouteHash;
 use crate::types::small_map::SmallMap;
 use crate::wire::foreign::OpaquePayload;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
+use crate::wire::session::RouteHash;
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
     AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, MessageBatch, MessageList,
@@ -140,8 +140,14 @@ impl RpcServer {
         let (payload_format, read) =
             forms::read_request(capabilities::is_rgroups(from), &m.body, cx.group().decoders);
         let method = read.as_ref().map_or(0, |request| request.invocation.route_hash());
-        let caller =
-            Caller { member: from, id: header.request, payload_format, flags: m.flags, method, until: None };
+        let caller = Caller {
+            member: from,
+            id: header.request,
+            payload_format,
+            flags: m.flags,
+            method,
+            until: None,
+        };
         if m.hints.contains(Hints::IN_STATE) {
             return caller.finish(m.receipt, CallAnswer::Failed(Failure::CoveredByState), cx);
         }

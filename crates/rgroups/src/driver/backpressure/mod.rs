@@ -497,7 +497,9 @@ fn waits_in_stack(now: Time, node: &Node, pending: &Pending) -> Waits {
         let (Some(route), Some(dest)) = (direct_route, dest) else {
             let wait = of_task.entry((None, dest.flatten())).or_default();
             if let Some(dest) = dest {
-                wait.by.clone_from(blockers.entry(dest).or_insert_with(|| credit_blockers(node, dest)));
+                wait.by.clone_from(
+                    blockers.entry(dest).or_insert_with(|| credit_blockers(node, dest)),
+                );
             }
             wait.add(*op, is_one_way);
             continue;

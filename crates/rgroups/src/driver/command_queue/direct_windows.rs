@@ -65,7 +65,12 @@ impl DirectWindows {
     }
 
     #[inline]
-    fn with_window<R>(&mut self, route: &Route, dest: Dest, change: impl FnOnce(&mut Window) -> R) -> R {
+    fn with_window<R>(
+        &mut self,
+        route: &Route,
+        dest: Dest,
+        change: impl FnOnce(&mut Window) -> R,
+    ) -> R {
         let windows = match self.windows.get_mut(route) {
             Some(windows) => windows,
             None => self.windows.entry(route.clone()).or_default(),

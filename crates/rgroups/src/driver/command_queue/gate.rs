@@ -32,15 +32,19 @@ pub(crate) struct Path {
 impl Path {
     /// Returns the path of an operation that awaits responses, and passes the route windows.
     pub(crate) fn new(route: Route, dest: Dest, cost: u64) -> Self {
-        Self { route, dest, others: Vec::new(), cost, is_one_way: false, skips_gate: false, is_direct: false }
+        Self {
+            route,
+            dest,
+            others: Vec::new(),
+            cost,
+            is_one_way: false,
+            skips_gate: false,
+            is_direct: false,
+        }
     }
 
     /// Returns the path of an operation that awaits responses from `to`, or from all members.
-    pub(crate) fn awaited(
-        route: Route,
-        to: Option<&[Uuid]>,
-        cost: u64,
-    ) -> Option<Self> {
+    pub(crate) fn awaited(route: Route, to: Option<&[Uuid]>, cost: u64) -> Option<Self> {
         let mut path = Self::new(route, None, cost);
         if let Some(to) = to {
             let (first, others) = to.split_first()?;

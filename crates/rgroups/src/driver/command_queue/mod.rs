@@ -315,7 +315,9 @@ impl CommandQueue {
         let mut state = self.lock();
         self.send_counts.record();
         // The stack must refuse a message to a non-member.
-        if state.phase != Phase::Open || dest.is_some_and(|to| !state.gate.windows.members.contains(&to)) {
+        if state.phase != Phase::Open
+            || dest.is_some_and(|to| !state.gate.windows.members.contains(&to))
+        {
             return Err(None);
         }
         let fits = if state.bytes > LIMIT {
@@ -368,7 +370,10 @@ impl CommandQueue {
             task,
             dest: path.as_ref().map(|path| path.dest),
             is_one_way: path.as_ref().is_some_and(|path| path.is_one_way),
-            direct_route: path.as_ref().filter(|path| path.is_direct).map(|path| path.route.clone()),
+            direct_route: path
+                .as_ref()
+                .filter(|path| path.is_direct)
+                .map(|path| path.route.clone()),
         };
         let request = Request::Operation { op, command, deadline, charge, waiter, reply };
         match path {
@@ -630,7 +635,8 @@ impl State {
             *total += cost;
             return;
         }
-        let run = MessageRun { is_direct: true, ..MessageRun::sent_to(local, dest, [payload].into()) };
+        let run =
+            MessageRun { is_direct: true, ..MessageRun::sent_to(local, dest, [payload].into()) };
         self.requests.push_back(Request::Messages(MessageBatch::Run(run), (QueueId::Free, cost)));
     }
 }

@@ -100,9 +100,12 @@ mod tests {
         TestNet::run(1, async |net| {
             let channel = net.host("a").builder().join("test").await.unwrap();
             let topic = |name: &str| channel.topic::<u8>(name);
-            let mut idle = futures_util::future::join_all((0..300).map(|n| topic(&n.to_string()).subscribe())).await;
+            let mut idle =
+                futures_util::future::join_all((0..300).map(|n| topic(&n.to_string()).subscribe()))
+                    .await;
             let _unread = topic("unread").subscribe().await;
-            let _dropping = topic("dropping").subscribe().await.with_overflow(Overflow::DropOldest(1));
+            let _dropping =
+                topic("dropping").subscribe().await.with_overflow(Overflow::DropOldest(1));
             for name in ["7", "unread", "dropping"] {
                 topic(name).publish(&1).await.unwrap();
             }

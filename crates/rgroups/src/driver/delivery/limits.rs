@@ -3,8 +3,8 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
-use rgroups_core::protocols::routes::RoutesConfig;
 use rgroups_core::protocols::reliable::{Nakack4Config, Unicast4Config};
+use rgroups_core::protocols::routes::RoutesConfig;
 
 /// The limits that all inboxes of a member share, in bytes.
 #[derive(Clone, Copy, Debug)]

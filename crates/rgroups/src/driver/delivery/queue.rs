@@ -373,7 +373,12 @@ impl Queue {
     /// Appends one message, unless it has no flow control and exceeds the limit. Returns its sender
     /// if the readers must be told that it was dropped.
     #[cold]
-    fn append_within_limit(&mut self, now: Time, single: MessageBatch, joint: Option<&JointReceipt>) -> Option<Uuid> {
+    fn append_within_limit(
+        &mut self,
+        now: Time,
+        single: MessageBatch,
+        joint: Option<&JointReceipt>,
+    ) -> Option<Uuid> {
         let weight = batch_weight(&single);
         self.fill_buffer(weight);
         if !has_exempt(&single) || self.credit_start().is_none() {
@@ -405,7 +410,13 @@ impl Queue {
         }
     }
 
-    fn append(&mut self, now: Time, batch: MessageBatch, joint: Option<&JointReceipt>, exempt: Option<Reliability>) {
+    fn append(
+        &mut self,
+        now: Time,
+        batch: MessageBatch,
+        joint: Option<&JointReceipt>,
+        exempt: Option<Reliability>,
+    ) {
         let weight = batch_weight(&batch);
         let start = self.end;
         let offset = self.end_offset;

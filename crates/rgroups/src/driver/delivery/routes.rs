@@ -14,8 +14,8 @@ use crate::types::member_report::TopicReport;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{RAW, Route, RouteKind, prefixes};
-use smallvec::SmallVec;
 use rgroups_core::{Command, RouteEvent, Time};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -241,8 +241,11 @@ impl Routes {
     pub(crate) fn report_gap_on(&self, route: &Route, gap: &Gap) {
         if has_gaps(route) {
             let table = self.lock();
-            let inboxes: Vec<_> =
-                table.queues_of(route.key()).iter().flat_map(|queue| queue.lock().readers()).collect();
+            let inboxes: Vec<_> = table
+                .queues_of(route.key())
+                .iter()
+                .flat_map(|queue| queue.lock().readers())
+                .collect();
             drop(table);
             for inbox in inboxes {
                 inbox.push([Item::Gap(gap.clone())]);

@@ -134,7 +134,8 @@ impl JointReceipt {
 
 impl Acknowledgement {
     fn new(consumed: Consumed, shared: Weak<Shared>) -> Arc<Self> {
-        let consumed = Consumed { pool: Pool::Exempt, epoch: 0, bytes: 0, reassembled: None, ..consumed };
+        let consumed =
+            Consumed { pool: Pool::Exempt, epoch: 0, bytes: 0, reassembled: None, ..consumed };
         Arc::new(Self { consumed, has_failed: false.into(), shared })
     }
 }

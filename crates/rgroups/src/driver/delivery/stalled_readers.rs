@@ -7,8 +7,8 @@ use crate::driver::shared::Shared;
 use crate::driver::task_id::TaskId;
 use crate::log::log;
 use rgroups_core::Time;
-use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::protocols::routes::{IN_ORDER, hash_of};
+use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::session::RouteHash;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,8 @@ impl StalledReaders {
             senders.full_routes.contains(&hash_of(route.key()))
                 || route.is(RouteKind::Method) && senders.full_routes.contains(&IN_ORDER)
         };
-        let in_full_windows: u64 = held.iter().filter(|(route, _)| is_full(route)).map(|(_, held)| held).sum();
+        let in_full_windows: u64 =
+            held.iter().filter(|(route, _)| is_full(route)).map(|(_, held)| held).sum();
         let exhausts_credit = |account: &CreditAccount| {
             account.is_peer_waiting
                 && account.unconsumed > substantial

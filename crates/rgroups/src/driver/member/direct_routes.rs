@@ -29,7 +29,8 @@ impl DirectRoutes {
 
     #[inline]
     pub(super) fn publish(&mut self, node: &Node, commands: &CommandQueue) {
-        let may_have_room = (!self.low.is_empty() || self.has_backlog) && self.grants != node.grants_received();
+        let may_have_room =
+            (!self.low.is_empty() || self.has_backlog) && self.grants != node.grants_received();
         if may_have_room {
             self.grants = node.grants_received();
             self.used.append(&mut self.low);

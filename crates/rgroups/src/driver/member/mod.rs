@@ -606,8 +606,13 @@ impl Member {
             self.departing(now, departing);
         } else if let Some(Draining { members }) = notice.body.get() {
             self.shared.view.modify(|state| state.draining = members.as_slice().into());
-        } else if let Some(MessagesMissed { from, route }) = notice.body.get() {
-            self.report_gap(route.as_ref(), &Gap::MemberLost { member: Address(*from) });
+        } else if let Some(MessagesMissed { from, route, is_reunion }) = notice.body.get() {
+            let gap = if *is_reunion {
+                Gap::Separated
+            } else {
+                Gap::MemberLost { member: Address(*from) }
+            };
+            self.report_gap(route.as_ref(), &gap);
         } else if let Some(suspicion) = notice.body.get() {
             self.reporter.record_evidence(now, suspicion);
         } else if let Some(request) = notice.body.get() {

@@ -6,8 +6,8 @@ use crate::driver::delivery::{Excused, WaitingSenders};
 use crate::driver::report::accounts;
 use crate::log::log;
 use crate::{Address, View};
-use rgroups_core::types::capabilities::excludes_slow_members;
 use rgroups_core::protocols::routes::hash_of;
+use rgroups_core::types::capabilities::excludes_slow_members;
 use rgroups_core::wire::session::RouteHash;
 use rgroups_core::{Command, Query, Time, Uuid};
 use std::collections::BTreeSet;
@@ -112,8 +112,13 @@ impl Member {
 
     /// Returns the windows at this member that the selected senders of direct messages have filled.
     fn full_direct_windows(&self, is_selected: impl Fn(Uuid) -> bool) -> BTreeSet<RouteHash> {
-        let blocked = self.node.stack().ask(|reply| Query::BlockedPublishers(reply)).unwrap_or_default();
-        blocked.into_iter().filter(|(sender, _)| is_selected(*sender)).map(|(_, window)| window).collect()
+        let blocked =
+            self.node.stack().ask(|reply| Query::BlockedPublishers(reply)).unwrap_or_default();
+        blocked
+            .into_iter()
+            .filter(|(sender, _)| is_selected(*sender))
+            .map(|(_, window)| window)
+            .collect()
     }
 
     /// Returns whether a sender has exceeded its credit and any overdraft. It then no longer counts this
@@ -127,7 +132,8 @@ impl Member {
     /// Returns whether a sender waits for the readers that have been stuck for `at_least`.
     fn blocks_senders(&self, at_least: Duration) -> bool {
         let mut full_routes = self.full_direct_windows(|_| true);
-        full_routes.extend(self.backpressure.full_routes().iter().map(|route| hash_of(route.key())));
+        full_routes
+            .extend(self.backpressure.full_routes().iter().map(|route| hash_of(route.key())));
         let senders = WaitingSenders { full_routes, accounts: accounts(&self.node).collect() };
         self.stalled_readers.block(&senders, &self.shared, at_least)
     }

@@ -245,6 +245,10 @@ fn path_of(
     };
     let to = if plan.is_multicast { None } else { Some(&plan.members[..]) };
     let local = channel.address().0;
-    let is_direct = to.is_some_and(|to| to.iter().all(|member| rpc::is_direct(local, *member, flags)));
-    Some(Path { is_direct, ..Path::awaited(route, to, send_cost(OVERHEAD + length + headers_len))? })
+    let is_direct =
+        to.is_some_and(|to| to.iter().all(|member| rpc::is_direct(local, *member, flags)));
+    Some(Path {
+        is_direct,
+        ..Path::awaited(route, to, send_cost(OVERHEAD + length + headers_len))?
+    })
 }

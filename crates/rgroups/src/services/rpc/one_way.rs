@@ -31,7 +31,8 @@ pub(super) async fn send(
     let frame = bytes::Bytes::from(frame);
     let flags = options.flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
     let send = async |message: Message| {
-        let is_direct = message.dest().is_some_and(|to| rpc::is_direct(channel.address().0, to.0, flags));
+        let is_direct =
+            message.dest().is_some_and(|to| rpc::is_direct(channel.address().0, to.0, flags));
         let mut message = message.with_flags(flags).into_framed();
         if is_direct {
             // The remaining flags concern only the layers below ROUTES.

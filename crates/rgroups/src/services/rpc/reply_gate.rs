@@ -52,7 +52,8 @@ impl ReplyGate {
             if self.passed >= self.limit {
                 return;
             }
-            let is_late = deadline.is_some_and(|deadline| deadline.at.since(now) < deadline.timeout / 2);
+            let is_late =
+                deadline.is_some_and(|deadline| deadline.at.since(now) < deadline.timeout / 2);
             let next = if is_late { self.waiting.pop_last() } else { self.waiting.pop_first() };
             verdicts.extend(next.map(|(ticket, _)| (ticket, Verdict::Start)));
             self.passed += 1;

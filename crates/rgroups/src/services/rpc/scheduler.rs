@@ -166,7 +166,13 @@ impl<T> Scheduler<T> {
     }
 
     /// Records whether the unsent replies of a method to `caller` exceed their budget.
-    pub(super) fn set_replies_full(&mut self, caller: Uuid, method: usize, is_full: bool, now: Time) {
+    pub(super) fn set_replies_full(
+        &mut self,
+        caller: Uuid,
+        method: usize,
+        is_full: bool,
+        now: Time,
+    ) {
         self.gates.entry((caller, method)).or_default();
         self.update_gate((caller, method), now, |gate| gate.set_full(is_full));
         self.apply_verdicts(now);

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rgroups_core::protocols::routes::{ReplyBacklog, hash_of};
 use rgroups_core::services::rpc::{
     Abandoned, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve, numbered_route,
 };
-use rgroups_core::protocols::routes::{ReplyBacklog, hash_of};
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
 use rgroups_core::{AppEvent, Notice, ServiceRequest, Time, VecMap};
@@ -177,7 +177,9 @@ impl Service for Handlers {
             let mut dispatchers = self.named.values().chain(self.numbered.values());
             if let Some(dispatcher) = dispatchers.find(|d| hash_of(d.inbox.route.key()) == method) {
                 let index = dispatcher.index;
-                self.executor.update(|scheduler, now| scheduler.set_replies_full(caller, index, is_full, now));
+                self.executor.update(|scheduler, now| {
+                    scheduler.set_replies_full(caller, index, is_full, now)
+                });
             }
             return None;
         }

@@ -89,7 +89,8 @@ impl Extension for EarlySubscription {
         if self.channel.strong_count() == 0 || Routes::add(&owner.shared, &self.inbox) {
             return Ok(());
         }
-        let reason = "the subscription belongs to an earlier join; subscribe after cloning the builder";
+        let reason =
+            "the subscription belongs to an earlier join; subscribe after cloning the builder";
         Err(refusal(route, reason))
     }
 

@@ -191,7 +191,10 @@ impl Channel {
     ///
     /// # Cancel safety
     /// Dropping the future drops the subscription.
-    pub fn subscribe_prefix<T>(&self, prefix: &str) -> impl Future<Output = Subscription<T>> + Send + use<T> {
+    pub fn subscribe_prefix<T>(
+        &self,
+        prefix: &str,
+    ) -> impl Future<Output = Subscription<T>> + Send + use<T> {
         Subscription::open(self.clone(), Route::new(RouteKind::Prefix, prefix))
     }
 }

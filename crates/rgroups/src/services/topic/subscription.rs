@@ -13,8 +13,8 @@ use super::state::{Inclusion, Progress, StateRequest};
 use super::{Gap, Overflow};
 use crate::codec::{Cbor, Decoder, printable};
 use crate::driver::delivery::{self, Delivery, Inbox, PendingRead, Reader, Routes};
-use crate::watch::stream;
 use crate::log::log;
+use crate::watch::stream;
 use crate::{Address, Channel, Headers, Payload, Receipt, coop};
 
 /// An item of a [`Subscription`].

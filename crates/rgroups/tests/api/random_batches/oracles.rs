@@ -4,6 +4,7 @@ use super::history::{Confirmation, HEALTHY, History, Message, Route, Time};
 use crate::simulated::ms;
 use rgroups::Address;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(super) fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
@@ -145,9 +146,13 @@ fn check_causes(history: &History, call: &Confirmation, member: Address) -> Opti
         let is_passed = message.accepted.is_some_and(|accepted| Some(accepted) < passed)
             && awaits(call, message, member)
             && !is_after_fault;
+        // Without a fault, a message that succeeds later is no cause either.
+        let is_handled_later =
+            !is_after_fault && has_succeeded(message, member, (Duration::MAX, u64::MAX));
         is_covered
             && message.start < call.end
             && !is_passed
+            && !is_handled_later
             && !has_succeeded(message, member, call.end)
     });
     // Limit: lost message of an unknown route.

@@ -1,7 +1,7 @@
 //! A confirmation reports the failures and separations that its handle has not seen yet.
 
 use super::route::payload;
-use crate::simulated::{join, ms, secs, simulate_topics, size, start, until};
+use crate::simulated::{broadcasts, join, ms, secs, simulate_topics, size, start, until};
 use futures_util::SinkExt;
 use futures_util::future::join_all;
 use rgroups::codec::Cbor;
@@ -295,18 +295,24 @@ fn outage_in_a_batch_is_reported_on_the_topics_that_it_affected() {
 fn member_that_leaves_during_a_batch_is_listed_unless_it_had_confirmed_everything() {
     simulate_topics(async |net| {
         let (_, [a, b]) = start(&net, |builder| builder).await;
-        let [open, confirmed, flushed, arrived] =
-            ["open", "confirmed", "flushed", "arrived"].map(|name| a.topic::<u32>(name));
+        let names = ["open", "confirmed", "flushed", "arrived"];
+        for name in names {
+            subscribe(&b, name, Duration::ZERO).await;
+        }
+        let [open, confirmed, flushed, arrived] = names.map(|name| a.topic::<u32>(name));
+        let unwanted = a.topic::<u32>("unwanted");
         let on_arrival = || AckOptions::default().with_level(SyncLevel::OnContiguous);
         flushed.publish(&1).await.unwrap();
         assert_success(flush(&a).await);
         assert_success(confirm(&confirmed).await);
         assert_success(arrived.publish_and_wait_with(&1, on_arrival()).await.unwrap());
         open.publish(&1).await.unwrap();
+        unwanted.publish(&1).await.unwrap();
         b.clone().close().await.unwrap();
         until(|| size(&a) == 1).await;
 
         assert_eq!(confirm(&open).await.require_survivors().unwrap().left, [b.address()]);
+        assert_eq!(confirm(&unwanted).await.left.contains(&b.address()), broadcasts());
         assert_success(confirm(&open).await);
         assert_success(confirm(&confirmed).await);
         assert_success(confirm(&flushed).await);

@@ -3,7 +3,9 @@
 use super::member::{Member, group_on};
 use super::route::{Route, TOPIC, payload};
 use super::{CREDITS, SIZE, for_each, set_flow_control};
-use crate::simulated::{ms, secs, simulate_topics, size, until};
+use crate::simulated::{
+    broadcasts, ms, secs, simulate_broadcast_topics, simulate_topics, size, until,
+};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, Config, NotReady};
 use std::time::Duration;
@@ -71,7 +73,8 @@ impl Scenario {
 
     /// Separates the stuck member and `companions` from the others, shortly before its exclusion.
     async fn partition(&self, net: &TestNet, companions: &[&Host]) {
-        sleep(secs(20)).await;
+        // A direct topic has three quarters of the credit, and so blocks earlier.
+        sleep(secs(if broadcasts() { 20 } else { 18 })).await;
         assert_eq!(size(self.sender()), 3);
         let side = companions.iter().copied().chain([&self.hosts[self.stuck]]);
         net.partition(side, [&self.hosts[1], &self.hosts[2 - self.stuck]]);
@@ -149,7 +152,7 @@ fn member_that_misses_the_notice_of_its_exclusion_stays_out() {
 
 #[test]
 fn member_that_misses_the_notice_stops_taking_the_multicasts_that_it_overhears() {
-    simulate_topics(async |net| {
+    simulate_broadcast_topics(async |net| {
         let scenario = Scenario::start(&net, Config::udp(), 2).await;
         sleep(secs(20)).await;
         net.block(&scenario.hosts[0], &scenario.hosts[2]);
@@ -238,7 +241,9 @@ async fn read_slowly(net: &TestNet, subscriptions: usize, period: Duration) -> (
 #[test]
 fn reader_that_makes_any_progress_is_not_excluded() {
     for subscriptions in [1, 3] {
-        simulate_topics(async |net| assert_eq!(read_slowly(&net, subscriptions, secs(7)).await.0, 0));
+        simulate_topics(async |net| {
+            assert_eq!(read_slowly(&net, subscriptions, secs(7)).await.0, 0)
+        });
     }
 }
 

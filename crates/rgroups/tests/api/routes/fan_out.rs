@@ -2,7 +2,7 @@
 
 use super::route::payload;
 use super::{CAPACITY, CREDITS, SIZE, config, pair, value};
-use crate::simulated::{each, begin, join, ms, secs, simulate_topics};
+use crate::simulated::{begin, broadcasts, each, join, ms, secs, simulate_topics};
 use crate::warnings;
 use futures_util::future::join_all;
 use rgroups::topic::{Gap, Overflow, Subscription, Topic};
@@ -119,7 +119,8 @@ fn stalled_subscriptions_share_one_warning() {
     warnings::start_recording();
     simulate_topics(async |net| {
         let a = join(net.host("A").builder_with(config())).await;
-        let b = join(net.host("stalled gateway").builder_with(config())).await;
+        let gateway = format!("stalled gateway {}", broadcasts());
+        let b = join(net.host(&gateway).builder_with(config())).await;
         let mut unread = Vec::new();
         for topic in 0..TOPICS {
             // No backlog deserves a warning of its own.
@@ -128,9 +129,9 @@ fn stalled_subscriptions_share_one_warning() {
             a.topic(&name).publish(&payload(topic, CREDITS / 2 / TOPICS)).await.unwrap();
         }
         sleep(secs(5)).await;
-        let warning = warnings::repeated("stalled gateway", "RG0437").await;
+        let warning = warnings::repeated(&gateway, "RG0437").await;
         assert!(warning.contains("59 other readers"), "{warning}");
-        assert_eq!(warnings::all("stalled gateway", "RG0437").len(), 1);
+        assert_eq!(warnings::all(&gateway, "RG0437").len(), 1);
     });
 }
 

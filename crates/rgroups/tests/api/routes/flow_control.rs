@@ -2,10 +2,13 @@
 
 use super::member::{Member, group, group_on};
 use super::route::{ALL, Route, STREAMS, SYNCHRONOUS, UNICAST, payload};
-use super::{CAPACITY, CREDITS, SIZE, config, for_each, set_flow_control, without_flow_control};
+use super::{
+    CAPACITY, CREDITS, SIZE, config, for_each, set_flow_control, value, without_flow_control,
+};
 use crate::common::{self, Kind, TIMEOUT};
 use crate::simulated::{begin, join, ms, secs, size, until};
 use futures_util::future::join_all;
+use rgroups::topic::Gap;
 use rgroups::{Channel, Config, SendError};
 use tokio::time::{sleep, timeout};
 
@@ -68,6 +71,16 @@ fn both_sides_charge_the_size_of_a_message_or_the_minimum_cost() {
     for_each(ALL, async |net, route| {
         let [a, b] = group(&net, route).await;
         b.stall();
+        if route.is_direct_topic() {
+            for (len, charged) in [(8, 128..=128), (5_000, 5_128..=5_192)] {
+                a.send_sized(0, len).await;
+                sleep(secs(1)).await;
+                let outstanding = a.direct_gauge("outstanding_bytes").await;
+                assert!(charged.contains(&outstanding), "{outstanding}");
+                assert_eq!(b.direct_gauge("unconsumed_bytes").await, outstanding);
+            }
+            return;
+        }
         assert_eq!(a.credit(&b).await.balance, CREDITS as u64);
         a.send_sized(0, 8).await;
         sleep(ms(100)).await;
@@ -116,6 +129,15 @@ fn credit_is_replenished_at_the_threshold() {
     for (config, count) in [(absolute, 5), (overridden, 8)] {
         for_each(ALL, async |net, route| {
             let [a, b] = group_on(&net.hosts(["A", "B"]), config.clone(), route).await;
+            // A direct topic returns its credit at half of its reserve, whatever MFC's threshold is.
+            if route.is_direct_topic() {
+                for number in 1..=4 {
+                    a.send_sized(number, SIZE).await;
+                    sleep(ms(50)).await;
+                    assert_eq!(a.direct_gauge("outstanding_bytes").await == 0, number == 4);
+                }
+                return;
+            }
             for number in 1..=count {
                 a.send_sized(number, 10_000).await;
                 sleep(ms(50)).await;
@@ -255,10 +277,16 @@ fn survivors_retransmit_the_messages_of_a_crashed_sender() {
         let [a, b, c] = group_on(&hosts, config(), route).await;
         c.send(0..7).await;
         b.expect_consumed(0..7).await;
+        let mut observer = b.channel.topic::<String>("news").subscribe().await;
         net.block(&hosts[2], &hosts[1]);
         c.send(7..10).await;
         a.expect_consumed(0..10).await;
         hosts[2].crash();
+        if route.is_direct_topic() {
+            assert_eq!(value(observer.next().await), Err(Gap::MemberLost { member: c.address() }));
+            return b.expect_consumed(0..7).await;
+        }
+        drop(observer);
         b.expect_consumed(0..10).await;
     });
 }

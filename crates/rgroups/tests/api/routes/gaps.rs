@@ -2,10 +2,13 @@
 
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value, without_flow_control};
-use crate::simulated::{join, ms, secs, simulate_topics, size, start, until};
+use crate::simulated::{
+    broadcasts, join, ms, secs, simulate, simulate_broadcast_topics, simulate_topics, size, start,
+    until,
+};
 use rgroups::protocol::{Batch, Cx, Interests, Protocol, ProtocolConfig, Spec, Traffic};
 use rgroups::topic::{Gap, Overflow};
-use rgroups::{Config, Message};
+use rgroups::{AckOptions, Config, Message};
 use tokio::time::{sleep, timeout};
 
 #[test]
@@ -126,7 +129,7 @@ fn drop_oldest_keeps_the_newest_messages_and_never_blocks() {
 #[test]
 fn messages_beyond_the_inbound_limit_are_counted_in_a_gap() {
     const COUNT: u64 = 400;
-    simulate_topics(async |net| {
+    simulate_broadcast_topics(async |net| {
         let builder = |name| net.host(name).builder_with(without_flow_control());
         let b = join(builder("B").inbound_limit(200_000)).await;
         let a = join(builder("A")).await;
@@ -194,6 +197,10 @@ fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
     ];
     for (config, below_sequencer) in stacks.iter().flat_map(|c| [(c, false), (c, true)]) {
         simulate_topics(async |net| {
+            // Below ROUTES, a layer sees only the frames of a session. The next test covers that.
+            if below_sequencer && !broadcasts() {
+                return;
+            }
             let mut plan = config.plan().clone();
             let gms = plan.protocols.iter().position(|p| p.name().ends_with("GMS")).unwrap();
             let index = if below_sequencer { gms + 1 } else { plan.protocols.len() };
@@ -221,6 +228,29 @@ fn message_that_a_layer_drops_from_a_batch_is_a_gap_at_its_position() {
             assert_eq!(Vec::from_iter(items), Vec::from_iter(expected));
         });
     }
+}
+
+#[test]
+fn frame_that_a_layer_drops_is_a_gap_and_fails_its_confirmation() {
+    simulate(async |net| {
+        let mut plan = super::config().plan().clone();
+        let gms = plan.protocols.iter().position(|p| p.name().ends_with("GMS")).unwrap();
+        plan.protocols.insert(gms + 1, ProtocolConfig::custom("SIZE_FILTER", || SizeFilter));
+        let a = join(net.host("A").builder_with(super::config())).await;
+        let b = join(net.host("B").builder_with(Config::from_plan(plan))).await;
+        let mut subscription = b.topic::<String>("t").subscribe().await;
+        let topic = a.topic::<String>("t");
+        let options = AckOptions::default().with_timeout(None);
+        let outcome = topic.publish_and_wait_with(&payload(0, SIZE), options).await.unwrap();
+        assert_eq!(outcome.failed, [b.address()]);
+        topic.publish(&payload(1, 10)).await.unwrap();
+        sleep(secs(1)).await;
+        let mut items = Vec::from_iter(std::iter::from_fn(|| subscription.try_next()));
+        assert_eq!(value(items.pop()), Ok(payload(1, 10)));
+        assert!(!items.is_empty() && items.into_iter().all(|gap| value(Some(gap)).is_err()));
+        subscription.ack();
+        assert!(a.flush(Some(secs(5))).await.unwrap().failed.contains(&b.address()));
+    });
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::member::{Member, group};
 use super::outcome::Status;
 use super::route::{NAMED, Route, SYNCHRONOUS, TOPIC, payload};
 use super::{CAPACITY, CREDITS, SIZE, config, for_each, pair, value};
-use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, until};
+use crate::simulated::{begin, broadcasts, each, join, ms, secs, simulate_topics, size, until};
 use crate::warnings;
 use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
@@ -97,13 +97,15 @@ fn blocked_routes_together_hold_at_most_the_credit() {
         let [a, b] = pair(&net, |builder| builder).await;
         let names = ["one", "two", "three"];
         let _unread = each(names.map(|name| b.topic::<String>(name).subscribe())).await;
+        // A direct topic also has a reserve of an eighth.
+        let limit = if broadcasts() { CAPACITY } else { CAPACITY + names.len() * CAPACITY / 8 };
         let mut sent = 0;
         for name in names {
             let topic = a.topic::<String>(name);
             while let Ok(result) = timeout(secs(6), topic.publish(&payload(0, SIZE))).await {
                 result.unwrap();
                 sent += 1;
-                assert!(sent <= CAPACITY);
+                assert!(sent <= limit);
             }
         }
         assert!(sent > CAPACITY * 9 / 10, "{sent}");

@@ -54,7 +54,8 @@ async fn assert_backpressure<F: Future<Output = ()> + Send + 'static>(
 
 /// Returns the topic of each member with a subscription, once all are confirmed.
 async fn subscribe_all(members: &[Channel; 2]) -> [(Topic<String>, Subscription<String>); 2] {
-    each(members.each_ref().map(async |member| (topic(member), topic(member).subscribe().await))).await
+    each(members.each_ref().map(async |member| (topic(member), topic(member).subscribe().await)))
+        .await
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! One interface for sending and reading numbered messages on every kind of route.
 
-use crate::simulated::{join, secs, with_carrier};
+use crate::simulated::{broadcasts, join, secs, with_carrier};
 use rgroups::rpc::{CallOptions, Caller, Method, RpcError, Targets, Wait};
 use rgroups::topic::TopicError;
 use rgroups::{Address, Channel, ChannelBuilder, Config, Event, Events, Message, SendError};
@@ -45,6 +45,10 @@ pub(super) fn method(name: &'static str) -> Method<String, ()> {
 }
 
 impl Route {
+    pub(super) fn is_direct_topic(self) -> bool {
+        matches!(self, Route::Topic(_)) && !broadcasts()
+    }
+
     /// Adds the protocols that this route needs.
     pub(super) fn configure(self, config: Config) -> Config {
         match self {

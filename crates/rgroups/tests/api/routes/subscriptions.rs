@@ -1,7 +1,7 @@
 //! The lifetime of a subscription, and the point at which it consumes or fails a message.
 
 use super::{pair, value};
-use crate::simulated::{each, begin, join, ms, secs, simulate_topics, size, start, until, voter};
+use crate::simulated::{begin, each, join, ms, secs, simulate_topics, size, start, until, voter};
 use futures_util::future::join_all;
 use rgroups::{AckOptions, Config, Event, Message, SendError};
 use std::time::Instant;

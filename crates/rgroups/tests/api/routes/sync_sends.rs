@@ -223,7 +223,12 @@ fn member_without_a_reader_receives_but_is_not_subscribed() {
         assert_eq!(a.send_and_wait(0).await.of(b.address()), Status::NotSubscribed);
         if WITH_LEVELS.contains(&route) {
             for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous] {
-                a.send_and_wait_with(1, at_level(level)).await.assert_acknowledged_by(2);
+                let outcome = a.send_and_wait_with(1, at_level(level)).await;
+                if route.is_direct_topic() {
+                    assert_eq!(outcome.of(b.address()), Status::NotSubscribed);
+                } else {
+                    outcome.assert_acknowledged_by(2);
+                }
             }
         }
     });

@@ -4,6 +4,7 @@ use super::{Load, Node, write};
 use crate::simulated::{has_voters, is_leader, join, ms, until};
 use bytes::Bytes;
 use rgroups::Config;
+use rgroups::codec::Raw;
 use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
 use tokio::time::{Instant, sleep, timeout};
@@ -12,9 +13,14 @@ const FETCH: Method<(), Bytes> = Method::new("fetch");
 
 async fn start(net: &TestNet, name: &str, config: &Config) -> Node {
     let host = net.host(name);
-    let builder = host.builder_with(config.clone()).voters(3);
+    let builder = host.builder_with(config.clone()).voters(3).broadcast("flood");
     let builder = builder.serve(FETCH, |_, ()| async { Ok(vec![0; 1_000_000].into()) });
-    Node { channel: join(builder).await, host }
+    let channel = join(builder).await;
+    for name in ["direct flood", "small"] {
+        let mut subscription = channel.topic::<Bytes>(name).with_codec::<Raw>().subscribe().await;
+        tokio::spawn(async move { while subscription.next().await.is_some() {} });
+    }
+    Node { channel, host }
 }
 
 /// Starts three voters on links of this rate. Returns the leader first.
@@ -31,11 +37,13 @@ async fn voters(net: &TestNet, config: &Config, megabits: u64) -> [Node; 3] {
     nodes
 }
 
-/// Publishes as fast as flow control allows.
+/// Publishes to a broadcast topic and to a direct one, as fast as flow control allows.
 fn flood(node: &Node) {
-    let topic = node.topic::<Bytes>("flood");
-    let payload = Bytes::from(vec![0; 10_000]);
-    tokio::spawn(async move { while topic.publish(&payload).await.is_ok() {} });
+    for name in ["flood", "direct flood"] {
+        let topic = node.topic::<Bytes>(name);
+        let payload = Bytes::from(vec![0; 10_000]);
+        tokio::spawn(async move { while topic.publish(&payload).await.is_ok() {} });
+    }
 }
 
 /// Makes `server` queue replies for `caller`.
