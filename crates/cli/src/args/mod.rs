@@ -393,6 +393,9 @@ pub(crate) struct SendArgs {
     /// Publish to this typed topic. The text, the file or each line is one JSON value.
     #[arg(long, value_name = "NAME", conflicts_with = "count")]
     pub(crate) topic: Option<String>,
+    /// Publish the topic to all members, as reliable multicasts, and not only to its subscribers.
+    #[arg(long, requires = "topic")]
+    pub(crate) broadcast: bool,
     /// Acknowledgement to await for each message of the topic.
     #[arg(long, value_enum, default_value_t = AckLevel::Deliver, requires = "topic")]
     #[arg(value_name = "LEVEL")]
@@ -446,6 +449,13 @@ fn header(text: &str) -> Result<(String, String), String> {
     }
 }
 
+fn topic_prefix(text: &str) -> Result<String, String> {
+    if !text.is_empty() && !text.ends_with('/') {
+        return Err("expected a prefix that is empty or ends with \"/\", such as room/".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct RecvArgs {
     /// Cluster name.
@@ -454,6 +464,10 @@ pub(crate) struct RecvArgs {
     /// value per line.
     #[arg(long, value_name = "NAME")]
     pub(crate) topic: Option<String>,
+    /// Like --topic, for all topics whose names start with PREFIX, which must be empty or end
+    /// with "/". The output names the topic of each message.
+    #[arg(long, value_name = "PREFIX", value_parser = topic_prefix, conflicts_with = "topic")]
+    pub(crate) prefix: Option<String>,
     /// Stop after N messages.
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,

@@ -182,11 +182,12 @@ impl Receiver<'_> {
 
     /// Adds a topic message to the output, and returns the size of its JSON text in bytes.
     fn accept_value(&mut self, message: &TopicMessage<Json>) -> usize {
-        let TopicMessage { source, value: Json(value), headers, .. } = message;
+        let TopicMessage { source, value: Json(value), headers, topic, .. } = message;
         let text = value.to_string();
         self.first_message.get_or_insert_with(Instant::now);
         self.totals.entry(*source).or_default().add(text.as_bytes());
-        self.printer.value(&output::member(&self.ch, *source), headers, value);
+        let from = output::member(&self.ch, *source);
+        self.printer.value(&from, topic.as_deref(), headers, value);
         text.len()
     }
 

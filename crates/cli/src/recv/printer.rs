@@ -84,13 +84,30 @@ impl Printer {
         }
     }
 
-    /// Adds a topic message of the publisher with the escaped name `from`.
-    pub(super) fn value(&mut self, from: &str, headers: &Headers, value: &Value) {
+    /// Adds a topic message of the publisher with the escaped name `from`. The text and JSON formats
+    /// show `topic` if it is given.
+    pub(super) fn value(
+        &mut self,
+        from: &str,
+        topic: Option<&str>,
+        headers: &Headers,
+        value: &Value,
+    ) {
         let line = match self.format {
             Format::None => return,
             Format::Payload | Format::Raw => output::json_text(value),
-            Format::Text => format!("{} {}", prefix(from, headers), output::json_text(value)),
-            Format::Json => message_line(json!({"from": from, "value": value}), headers),
+            Format::Text => {
+                let topic =
+                    topic.map_or_else(String::new, |name| format!("{} ", name.escape_debug()));
+                format!("{topic}{} {}", prefix(from, headers), output::json_text(value))
+            }
+            Format::Json => {
+                let mut fields = json!({"from": from, "value": value});
+                if let Some(topic) = topic {
+                    fields["topic"] = topic.into();
+                }
+                message_line(fields, headers)
+            }
         };
         self.file.as_mut().unwrap_or(&mut self.stdout).push_line(&line);
     }

@@ -1,4 +1,4 @@
-//! The stream that `recv` reads: raw messages, or a topic.
+//! The stream that `recv` reads: raw messages, a topic, or the topics under a prefix.
 
 use crate::args::RecvArgs;
 use crate::failure::Failure;
@@ -26,12 +26,15 @@ pub(super) enum Incoming {
 impl Source {
     /// Joins the cluster. The source has all messages from the first view on.
     pub(super) async fn join(args: &RecvArgs) -> Result<(Channel, Self), Failure> {
-        let Some(topic) = &args.topic else {
+        let Some(name) = args.topic.as_ref().or(args.prefix.as_ref()) else {
             let (ch, events) = join::join(&args.cluster, &args.join).await?;
             return Ok((ch, Self::Raw(events)));
         };
         let mut builder = join::builder(&args.join)?.administrative();
-        let subscription = builder.subscribe::<Json>(topic);
+        let subscription = match args.prefix {
+            Some(_) => builder.subscribe_prefix(name),
+            None => builder.subscribe(name),
+        };
         let ch =
             join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster)).await?;
         let views = ch.views();

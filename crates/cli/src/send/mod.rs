@@ -24,9 +24,12 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let input = Input::open(args)?;
     let mut builder = join::builder(&args.join)?;
-    if args.topic.is_some() {
+    if let Some(name) = &args.topic {
         topic::check(args, &input)?;
         builder = builder.administrative();
+        if args.broadcast {
+            builder = builder.broadcast(name);
+        }
     }
     // Without an event stream, other senders see this member as not subscribed.
     let joining = join::within_timeout(&args.cluster, &args.join, builder.join(&args.cluster));

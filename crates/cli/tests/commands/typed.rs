@@ -152,6 +152,24 @@ fn recv_shows_values_headers_and_gaps() {
 }
 
 #[test]
+fn recv_with_a_prefix_names_the_topic_of_each_message() {
+    let net = Net::tcp(RGROUPS);
+    let mut as_json = net.start("recv", "J", &["--prefix=room/", "--count=2"]);
+    as_json.find(TIMEOUT, |v| v["type"] == "view");
+    let as_text = start_text(&net, &["recv", "demo", "--prefix=room/", "--count=2"]);
+    assert!(eventually(TIMEOUT, || as_text.stderr().contains("** view")));
+    for args in [&["--topic=room/1"][..], &["--topic=rooms"], &["--topic=room/\x1b", "--broadcast"]]
+    {
+        let sent = net.start("send", "A", &[args, &["--", "7"]].concat()).wait(TIMEOUT);
+        assert_eq!(sent.code, Some(0), "{sent:?}");
+    }
+    let mut messages = as_json.wait(TIMEOUT).objects();
+    messages.retain(|v| v["type"] == "message");
+    assert_eq!([&messages[0]["topic"], &messages[1]["topic"]], ["room/1", "room/\x1b"]);
+    assert_eq!(as_text.wait(TIMEOUT).stdout, ["room/1 [A] 7", r"room/\u{1b} [A] 7"]);
+}
+
+#[test]
 fn send_reaches_recv_with_and_without_a_topic() {
     for route in [&["--topic=t"][..], &[]] {
         let net = Net::tcp(RGROUPS);
@@ -212,6 +230,7 @@ fn invalid_input_is_a_usage_error_that_names_its_origin() {
         ("send demo --topic=t --header=id", "expected NAME=VALUE"),
         ("send demo --topic=t --ack=none --to=B", "--to cannot be combined"),
         ("send demo --ack=receive", "--topic"),
+        ("recv demo --prefix=room", "is empty or ends with"),
         ("request demo m --data={", "--data is not valid JSON"),
         ("request demo m --header=id=1", "only to typed methods"),
     ] {

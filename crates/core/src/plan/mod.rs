@@ -128,9 +128,10 @@ impl StackPlan {
         self.protocols.iter().rposition(is_lower).map_or(self.protocols.len(), |i| i + 1)
     }
 
-    /// Inserts ROUTES, with the credit and the `slow_member` policies of flow control. It lies directly
-    /// [above delivery](StackPlan::insert_above_delivery), or above a COMPRESS that precedes RSVP. Does nothing if the plan has it already, or has
-    /// no membership or reliable unicast.
+    /// Inserts ROUTES, with the credit and the `slow_member` policies of flow control. It lies
+    /// directly [above delivery](StackPlan::insert_above_delivery), or above a COMPRESS that
+    /// precedes RSVP. Does nothing if the plan has it already, or has no membership or reliable
+    /// unicast.
     #[must_use]
     pub fn with_routes(mut self) -> Self {
         let provides =

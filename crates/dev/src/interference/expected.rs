@@ -1,29 +1,16 @@
 //! The cells that are known to fail. Each is a defect, which "Known defects" in
 //! docs/reference/guarantees.md describes. A fix removes its entries from both places.
 
-use super::Disturbance::{self, *};
-use super::Transport::{self, Tcp, Udp};
-use super::victim::Victim::{self, *};
+use super::victim::Victim;
+use super::{Disturbance, Transport};
 
 type Entry = (Transport, Disturbance, &'static [Victim]);
 
 /// The cells that fail in virtual time. The tests fail if one of them passes.
-const IN_VIRTUAL_TIME: &[Entry] = &[
-    (Tcp, LargeMessage, &[Publish]),
-    (Tcp, LargeReplies, &[Rpc, Publish]),
-    (Tcp, StuckSubscriptions, &[Publish]),
-    (Tcp, FrozenMember, &[Publish]),
-    (Tcp, SlowLink, &[Publish]),
-    (Udp, BulkTopic, &[Publish]),
-    (Udp, LargeMessage, &[Publish]),
-    (Udp, LargeReplies, &[Rpc, Publish]),
-    (Udp, StuckSubscriptions, &[Publish]),
-    (Udp, FrozenMember, &[Publish]),
-    (Udp, SlowLink, &[Publish]),
-];
+const IN_VIRTUAL_TIME: &[Entry] = &[];
 
 /// Further cells that fail with real processes, in some runs or in all.
-const WITH_PROCESSES: &[Entry] = &[(Tcp, BulkTopic, &[Rpc, Publish]), (Tcp, RawFlood, &[Publish])];
+const WITH_PROCESSES: &[Entry] = &[];
 
 /// Returns the victims that fail in virtual time.
 pub(super) fn in_virtual_time(transport: Transport, disturbance: Disturbance) -> Vec<Victim> {

@@ -149,7 +149,8 @@ pub struct SyncOutcome {
     /// Members that had no reader for the message: no subscription to its topic, or no
     /// [`Events`](crate::Events) that returns raw messages. For a flush, members that have discarded
     /// multicasts since the previous flush, and read none. This is neither an acknowledgement nor a
-    /// failure. Only at [`SyncLevel::OnDeliver`] and for a flush.
+    /// failure. Only at [`SyncLevel::OnDeliver`], for a flush, and at every level for a
+    /// [direct topic](crate::topic#direct-and-broadcast-topics).
     pub not_subscribed: Vec<Address>,
     /// The reason why the wait ended.
     pub end: SyncEnd,

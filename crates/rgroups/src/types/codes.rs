@@ -400,8 +400,9 @@ pub const ALL: &[Code] = &[
     code(
         "RG0438",
         None,
-        "cannot publish to a topic while the view contains a JGroups member",
-        "use raw messages (Channel::send) in a cluster with JGroups members",
+        "cannot publish to a broadcast topic while the view contains a JGroups member",
+        "declare the topic direct (ChannelBuilder::direct), or use raw messages (Channel::send) \
+         to reach JGroups members",
     ),
     code(
         "RG0439",

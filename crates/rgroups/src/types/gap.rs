@@ -17,9 +17,12 @@ pub enum Gap {
     Separated,
     /// A member was removed without a graceful leave, or the others could not agree on its last
     /// messages. It may still be publishing.
+    ///
+    /// A member that is still in the view causes this gap if it was silent during a
+    /// [subscribe](crate::topic::Topic::subscribe), or if its direct messages were lost in transit.
     #[error("messages may be missing: contact with {} was lost", Named(*member))]
     MemberLost {
-        /// The removed member.
+        /// The member whose messages may be missing.
         member: Address,
     },
     /// The subscription was read too slowly for [`Overflow::DropOldest`], or exceeded

@@ -117,7 +117,7 @@ async fn run(net: TestNet, seed: u64) -> Duration {
     let count = rng.between(2, 3) as usize;
     let mut members = Vec::new();
     for host in &net.hosts(["A", "B", "C"])[..count] {
-        members.push(join(host.builder_with(config.clone())).await);
+        members.push(join(network.declare_topics(host.builder_with(config.clone()))).await);
     }
     until(|| members.iter().all(|member| size(member) == count)).await;
 

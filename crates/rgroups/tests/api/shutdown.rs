@@ -256,7 +256,7 @@ fn rolling_restart_under_load_abandons_no_request() {
                 sleep(secs(1)).await;
                 let began = net.elapsed();
                 member.shutdown(secs(10)).await.unwrap();
-                println!("took {:?}", net.elapsed() - began);
+                assert!(net.elapsed() - began < secs(2), "{:?}", net.elapsed() - began);
                 restarted.push(join(worker(host.builder())).await);
             }
             until(|| size(&client) == 4).await;

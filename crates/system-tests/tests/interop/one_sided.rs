@@ -5,7 +5,10 @@ use crate::peer::{Peer, TIMEOUT};
 use crate::report::warnings;
 use crate::test_group::TestGroup;
 use rgroups::topic::TopicError;
-use rgroups::{Channel, ChannelBuilder, Config, CoordinationErrorKind, Message, block_on};
+use rgroups::{
+    AckOptions, Channel, ChannelBuilder, Config, CoordinationErrorKind, Message, SyncLevel,
+    block_on,
+};
 use std::time::Duration;
 
 fn builder(world: &TestGroup, name: &str) -> ChannelBuilder {
@@ -43,11 +46,36 @@ fn assert_undisturbed(java: Peer, senders: &[Channel]) {
 
 #[test]
 #[ignore = "needs JGroups"]
-fn publishing_to_a_topic_fails_and_names_the_java_member() {
+fn direct_topic_works_beside_a_java_member_which_receives_none_of_it() {
     for transport in ["udp", "tcp"] {
         let world = TestGroup::new(transport);
         let java = java(&world);
-        let channel = block_on(builder(&world, "R").join(&world.cluster)).expect("joins");
+        let publisher = block_on(builder(&world, "P").join(&world.cluster)).expect("joins");
+        let mut joiner = builder(&world, "S");
+        let mut news = joiner.subscribe::<String>("news");
+        let subscriber = block_on(joiner.join(&world.cluster)).expect("joins");
+        java.expect_line("^view 2 J,P,S$");
+        let topic = publisher.topic::<String>("news");
+        for len in [1, 200_000] {
+            let options = AckOptions::default().with_level(SyncLevel::OnContiguous);
+            let outcome = block_on(topic.publish_and_wait_with(&"x".repeat(len), options)).unwrap();
+            assert!(outcome.is_success(), "{outcome:?}");
+            assert_eq!(outcome.acknowledged, [subscriber.address()]);
+            assert!(outcome.not_subscribed.contains(&publisher.view().members()[0]));
+            assert_eq!(block_on(news.next()).unwrap().into_message().unwrap().value.len(), len);
+        }
+        assert_undisturbed(java, &[publisher, subscriber]);
+    }
+}
+
+#[test]
+#[ignore = "needs JGroups"]
+fn publishing_to_a_broadcast_topic_fails_and_names_the_java_member() {
+    for transport in ["udp", "tcp"] {
+        let world = TestGroup::new(transport);
+        let java = java(&world);
+        let builder = builder(&world, "R").broadcast("news");
+        let channel = block_on(builder.join(&world.cluster)).expect("joins");
         java.expect_line("^view 1 J,R$");
         let error = block_on(channel.topic::<u32>("news").publish(&7)).unwrap_err();
         let coordinator = channel.view().members()[0];

@@ -10,6 +10,7 @@
 
 use super::control::Control;
 use super::forms::{PayloadFormat, Timing};
+use super::last_ids::LastIds;
 use super::{
     Call, CallAnswer, CallOutcome, Draining, Failure, Filter, Invocation, MAX_CALLS,
     MemberResponse, SERVICE, Status, Unreachable, Wait, forms,
@@ -353,14 +354,15 @@ impl RpcClient {
         }
     }
 
-    /// Records that `member` executes no RPC with an id above `last_id`, and resolves those.
+    /// Records that `member` executes no RPC beyond `last_ids`, and resolves those.
     #[cold]
-    pub(super) fn on_draining(&mut self, member: Uuid, last_id: i64, cx: &mut Cx<'_>) {
+    pub(super) fn on_draining(&mut self, member: Uuid, last_ids: &LastIds, cx: &mut Cx<'_>) {
         if cx.is_member(member) && !self.draining.contains(&member) {
             self.draining.push(member);
             self.report_draining(cx);
         }
-        let ids: Vec<i64> = self.pending.keys().copied().filter(|id| *id > last_id).collect();
+        let later = self.pending.iter().filter(|(id, p)| !last_ids.covers(**id, p.direct_route));
+        let ids: Vec<i64> = later.map(|(id, _)| *id).collect();
         for id in ids {
             if let Some(pending) = self.pending.get_mut(&id) {
                 pending.refuse_for_drain(member);

@@ -59,7 +59,7 @@ impl Correlator {
             Serve::ReturnCredit(request) => self.server.return_credit(request, cx),
             Serve::Drain => {
                 self.server.drain(cx);
-                self.client.on_draining(cx.local(), self.server.last_id(cx.local()), cx);
+                self.client.on_draining(cx.local(), &self.server.last_ids(cx.local()), cx);
             }
         }
     }
@@ -68,7 +68,7 @@ impl Correlator {
     fn on_control(&mut self, from: Uuid, control: Control, cx: &mut Cx<'_>) {
         match control {
             Control::Cancel { id } => self.server.cancel(from, id, cx),
-            Control::Draining { last_id } => self.client.on_draining(from, last_id, cx),
+            Control::Draining(last_ids) => self.client.on_draining(from, &last_ids, cx),
             Control::ClockProbe { asked } => {
                 Control::ClockReply { asked, replied: cx.now }.send(from, cx);
             }

@@ -17,7 +17,8 @@ mod clock;
 mod control;
 mod correlator;
 pub(crate) mod forms;
-pub(crate) mod seen;
+pub(crate) mod last_ids;
+mod seen;
 pub(crate) mod server;
 #[cfg(test)]
 mod tests;

@@ -4,9 +4,14 @@
 //! threads of a JGroups caller overtake each other. They also have gaps for RPCs to other members.
 //! The last [`WINDOW`] ids are therefore retained, and any older id counts as seen. Such a late
 //! request is not executed, and its RPC times out at the caller.
+//!
+//! Direct requests can overtake each other without limit, but never arrive twice. Only their
+//! [last ids](super::last_ids) are retained.
 
+use super::last_ids::{DirectIds, method_key};
+use crate::wire::session::RouteHash;
 use crate::{Uuid, VecMap, View};
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// The number of request ids retained per caller.
@@ -32,11 +37,14 @@ struct SeenIds {
     seen_up_to: i64,
     /// The seen ids above `seen_up_to`, in ascending order. Nearly all insertions are at the end.
     above: VecDeque<i64>,
+    /// See [`DirectIds::by_method`].
+    by_method: BTreeMap<u16, i64>,
 }
 
 impl SeenIds {
     fn highest(&self) -> i64 {
-        self.above.back().copied().unwrap_or(0).max(self.seen_up_to)
+        let ids = self.above.back().into_iter().chain(self.by_method.values());
+        ids.copied().fold(self.seen_up_to, i64::max)
     }
 
     fn insert_if_new(&mut self, request_id: i64) -> bool {
@@ -58,15 +66,32 @@ impl SeenIds {
 impl RequestDeduplicator {
     /// Records request `request_id` of `caller`. Returns whether it is new.
     pub(crate) fn insert_if_new(&mut self, caller: Uuid, request_id: i64) -> bool {
+        self.ids_of(caller).insert_if_new(request_id)
+    }
+
+    /// Records the direct request `request_id` of `caller`.
+    pub(super) fn record_direct(&mut self, caller: Uuid, method: RouteHash, request_id: i64) {
+        let last = self.ids_of(caller).by_method.entry(method_key(method)).or_default();
+        *last = request_id.max(*last);
+    }
+
+    /// Returns the last ids of the direct requests of `caller`.
+    pub(super) fn direct_ids(&self, caller: Uuid) -> DirectIds {
+        match self.callers.get(&caller) {
+            Some(ids) => DirectIds { earlier: ids.seen_up_to, by_method: ids.by_method.clone() },
+            None => DirectIds { earlier: self.highest(caller), by_method: BTreeMap::new() },
+        }
+    }
+
+    fn ids_of(&mut self, caller: Uuid) -> &mut SeenIds {
         let Self { callers, former, left } = self;
-        let ids = callers.entry(caller).or_insert_with(|| {
+        callers.entry(caller).or_insert_with(|| {
             let seen_up_to = former.remove(&caller);
             if seen_up_to.is_some() {
                 left.retain(|m| *m != caller);
             }
-            SeenIds { seen_up_to: seen_up_to.unwrap_or(0), above: VecDeque::new() }
-        });
-        ids.insert_if_new(request_id)
+            SeenIds { seen_up_to: seen_up_to.unwrap_or(0), ..SeenIds::default() }
+        })
     }
 
     /// Returns the highest request id of `caller`, or 0 if it has made no request.

@@ -12,6 +12,7 @@ use super::client::correlator;
 use super::clock::PeerClock;
 use super::control::Control;
 use super::forms::{PayloadFormat, Timing};
+use super::last_ids::LastIds;
 use super::seen::RequestDeduplicator;
 use super::{
     Abandoned, CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, NotExecuted, Reply, Requested,
@@ -49,6 +50,8 @@ pub(crate) struct RpcServer {
     exempt_bytes: u64,
     /// The request ids seen from each caller, for deduplication, by [`lane`].
     seen: [RequestDeduplicator; 4],
+    /// The last ids of the direct requests. A session delivers those at most once.
+    seen_direct: RequestDeduplicator,
     counters: Counters,
 }
 
@@ -132,7 +135,11 @@ impl RpcServer {
         {
             return None;
         }
-        if header.request != 0 && !self.seen[lane(m)].insert_if_new(from, header.request) {
+        let is_direct = m.hints.contains(Hints::DIRECT);
+        if header.request != 0
+            && !is_direct
+            && !self.seen[lane(m)].insert_if_new(from, header.request)
+        {
             self.counters.duplicates += 1;
             consume(from, m.receipt, Disposition::Handled, cx);
             return None;
@@ -140,6 +147,9 @@ impl RpcServer {
         let (payload_format, read) =
             forms::read_request(capabilities::is_rgroups(from), &m.body, cx.group().decoders);
         let method = read.as_ref().map_or(0, |request| request.invocation.route_hash());
+        if header.request != 0 && is_direct {
+            self.seen_direct.record_direct(from, method, header.request);
+        }
         let caller = Caller {
             member: from,
             id: header.request,
@@ -288,13 +298,14 @@ impl RpcServer {
         match self.phase {
             Phase::Undeclared => {}
             Phase::Serving => Control::ClockProbe { asked: cx.now }.send(member, cx),
-            Phase::Draining => Control::Draining { last_id: self.last_id(member) }.send(member, cx),
+            Phase::Draining => Control::Draining(self.last_ids(member)).send(member, cx),
         }
     }
 
-    /// Returns the highest id of the requests that have arrived from `caller`.
-    pub(super) fn last_id(&self, caller: Uuid) -> i64 {
-        self.seen.iter().map(|seen| seen.highest(caller)).max().unwrap_or(0)
+    /// Returns the highest ids of the requests that have arrived from `caller`.
+    pub(super) fn last_ids(&self, caller: Uuid) -> LastIds {
+        let indirect = self.seen.iter().map(|seen| seen.highest(caller)).max().unwrap_or(0);
+        LastIds { indirect, direct: self.seen_direct.direct_ids(caller) }
     }
 
     /// Handles the application's response. It is discarded if the caller waits no longer.
@@ -324,6 +335,7 @@ impl RpcServer {
     #[cold]
     pub(crate) fn install(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         self.seen.iter_mut().for_each(|seen| seen.install(view));
+        self.seen_direct.install(view);
         self.clocks.retain(|member, _| cx.is_member(*member));
         let mut abandoned = Vec::new();
         for running in self.running.values() {
@@ -371,6 +383,7 @@ impl RpcServer {
         check.total(self.exempt, exempt, "requests without credit");
         check.total(self.exempt_bytes, exempt_bytes, "bytes without credit");
         self.seen.iter().for_each(|seen| seen.check_invariants(check));
+        self.seen_direct.check_invariants(check);
     }
 }
 

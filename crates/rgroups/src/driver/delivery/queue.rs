@@ -613,8 +613,6 @@ impl Queue {
         }
     }
 
-    /// Reports messages that no reader will see.
-    #[inline(never)]
     /// Gives a result to messages that no reader of this queue gets.
     fn refuse(&self, batch: &MessageBatch, joint: Option<&JointReceipt>, disposition: Disposition) {
         match joint {
@@ -624,6 +622,8 @@ impl Queue {
         }
     }
 
+    /// Reports messages that no reader will see.
+    #[inline(never)]
     fn discard(&self, batch: &MessageBatch, disposition: Disposition) {
         let Some(shared) = self.credit.shared.upgrade() else { return };
         shared.routes.note_progress();

@@ -101,6 +101,9 @@ impl ChannelBuilder {
     /// Requests from different callers, and those with [`Flags::OOB`](crate::Flags::OOB), still run
     /// concurrently. A nested RPC that may return to this member needs that flag. Otherwise it can
     /// queue behind the handler that awaits it, and deadlock until its deadline.
+    ///
+    /// Multicast requests, and those with [`Flags::NO_FC`](crate::Flags::NO_FC), may arrive in any
+    /// order relative to the caller's other requests.
     pub fn serve_in_order(mut self) -> Self {
         self.serves_in_order = true;
         self.extend(|registry: &mut Registry| registry.in_order = true)

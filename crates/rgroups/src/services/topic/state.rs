@@ -231,8 +231,9 @@ impl<T, C> Subscription<T, C> {
     /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes before publishers wait for it.
     ///
     /// # Errors
-    /// Returns [`TopicError::State`] if the subscription is to a prefix, if the member has not joined yet, if `timeout` expires, if all
-    /// providers refuse or leave, or if the state is not an `S`.
+    /// Returns [`TopicError::State`] if the subscription is to a prefix, if the member has not
+    /// joined yet, if `timeout` expires, if all providers refuse or leave, or if the state is not
+    /// an `S`.
     ///
     /// # Cancel safety
     /// This method is cancel safe. Unless it succeeds, the stream continues where it was.

@@ -6,7 +6,9 @@ use crate::simulated::{ms, secs, size, until};
 use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Item, Subscription, Topic};
-use rgroups::{AckOptions, Address, Channel, Config, Event, Events, Message, SyncEnd};
+use rgroups::{
+    AckOptions, Address, Channel, ChannelBuilder, Config, Event, Events, Message, SyncEnd,
+};
 use rgroups_core::Rng;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -30,7 +32,8 @@ pub(super) fn run(seed: u64) -> History {
         let hosts: Vec<Host> = (0..MEMBERS).map(|index| net.host(&format!("M{index}"))).collect();
         let mut channels = Vec::new();
         for host in &hosts {
-            channels.push(run.join(host, config(network, has_total_order)).await);
+            let builder = host.builder_with(config(network, has_total_order));
+            channels.push(run.join(host, network.declare_topics(builder)).await);
         }
         until(|| channels.iter().all(|channel| size(channel) == MEMBERS)).await;
 
@@ -95,8 +98,7 @@ impl Run {
     }
 
     /// Joins with a reader on each route.
-    async fn join(&self, host: &Host, config: Config) -> Channel {
-        let mut builder = host.builder_with(config);
+    async fn join(&self, host: &Host, mut builder: ChannelBuilder) -> Channel {
         let mut subscriptions = Vec::new();
         for route in ROUTES {
             if let Route::Topic(name) = route {

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::sleep;
 
 /// The names have one length, so that the size of a frame does not depend on its route.
-pub(super) const TOPICS: [&str; 2] = ["main", "side"];
+pub(super) const TOPICS: [&str; 2] = ["a/in", "b/in"];
 pub(super) const WORK: Method<Payload, MessageId> = Method::new("work").limit(3);
 
 /// The id of a message, and padding.
@@ -59,6 +59,13 @@ impl App {
 
     pub(super) fn pick_topic(&self) -> &'static str {
         self.pick(&[TOPICS[0], TOPICS[0], TOPICS[1]])
+    }
+
+    /// Sometimes returns a prefix that matches only `topic`.
+    pub(super) fn pick_prefix(&self, topic: &'static str) -> Option<&'static str> {
+        let prefix = topic.split_inclusive('/').next().filter(|_| self.below(3) == 0)?;
+        self.count("prefix subscription");
+        Some(prefix)
     }
 
     pub(super) fn channel(&self) -> Channel {

@@ -21,7 +21,7 @@ const CI_SEEDS: u64 = 36;
 const EXAMPLES: usize = 4;
 
 /// How often each rule must be applied, or each situation occur, per [`CI_SEEDS`] seeds.
-const FLOORS: [(&str, u64); 24] = [
+const FLOORS: [(&str, u64); 25] = [
     ("order", 5_000),
     ("total-order", 500),
     ("backlog", 2_000),
@@ -38,6 +38,7 @@ const FLOORS: [(&str, u64); 24] = [
     ("reported failure", 20),
     ("subscriber panicked", 10),
     ("subscription dropped", 10),
+    ("prefix subscription", 30),
     ("handler panicked", 5),
     ("state with messages", 5),
     ("graceful leave", 5),

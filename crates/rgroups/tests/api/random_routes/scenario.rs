@@ -1,6 +1,6 @@
 //! One run: forms a group, disturbs it under load, and lets it recover.
 
-use super::app::{App, Payload, Shared, TOPICS};
+use super::app::{App, Shared, TOPICS};
 use super::filter::Filter;
 use super::history::{History, Kind, Member, NEVER, Settings, Status, Time};
 use super::oracles::Report;
@@ -113,8 +113,8 @@ fn config(settings: Settings) -> Config {
 /// Joins with a random set of subscriptions.
 async fn join(app: App, settings: Settings) {
     use Behaviour::{DropOldest, Dropping, Failing, Hanging, Panicking, Replica, Replying, Slow};
-    let mut builder =
-        serve(&app, app.host.builder_with(config(settings)).inbound_limit(INBOUND_LIMIT));
+    let builder = app.host.builder_with(config(settings)).inbound_limit(INBOUND_LIMIT);
+    let mut builder = serve(&app, settings.network.declare_topics(builder));
     let mut plan = vec![
         (TOPICS[0], Replica),
         (app.pick_topic(), app.pick(&[Slow, DropOldest, Failing, Panicking, Dropping])),
@@ -127,12 +127,12 @@ async fn join(app: App, settings: Settings) {
     }
     let mut subscribers = Vec::new();
     for (topic, behaviour) in plan {
-        subscribers.push(Subscriber::new(
-            &app,
-            topic,
-            behaviour,
-            builder.subscribe::<Payload>(topic),
-        ));
+        let prefix = if behaviour == Replica { None } else { app.pick_prefix(topic) };
+        let subscription = match prefix {
+            Some(prefix) => builder.subscribe_prefix(prefix),
+            None => builder.subscribe(topic),
+        };
+        subscribers.push(Subscriber::new(&app, topic, behaviour, subscription));
     }
     let channel = match builder.join("test").await {
         Ok(channel) => channel,

@@ -154,12 +154,13 @@ impl Subscriber {
             if !app.is_running() || !app.channel().is_open() {
                 return;
             }
-            self = Self::new(
-                &app,
-                topic,
-                behaviour,
-                app.channel().topic::<Payload>(topic).subscribe().await,
-            );
+            let prefix =
+                if behaviour == Behaviour::Replica { None } else { app.pick_prefix(topic) };
+            let subscription = match prefix {
+                Some(prefix) => app.channel().subscribe_prefix(prefix).await,
+                None => app.channel().topic(topic).subscribe().await,
+            };
+            self = Self::new(&app, topic, behaviour, subscription);
         }
     }
 

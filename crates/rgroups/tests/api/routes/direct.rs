@@ -1,18 +1,26 @@
 //! A direct topic costs only its subscribers, and delays no other topic.
 
-use super::value;
-use crate::simulated::{join, ms, secs, simulate, size, until};
+use super::{routes_metric, value};
+use crate::simulated::{begin, join, ms, secs, simulate, size, until};
 use bytes::Bytes;
 use rgroups::codec::Raw;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
-use rgroups::{Channel, Config};
+use rgroups::{AckOptions, Channel, ChannelBuilder, Config, SyncLevel};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::{sleep, timeout};
 
 /// Runs `test` with three members, on UDP and on TCP.
 fn on_both_transports(test: impl AsyncFn(TestNet, [Host; 3], [Channel; 3])) {
+    on_both_transports_with(|builder| builder, test);
+}
+
+/// Like [`on_both_transports`], with customized members.
+pub(super) fn on_both_transports_with(
+    customize: impl Fn(ChannelBuilder) -> ChannelBuilder,
+    test: impl AsyncFn(TestNet, [Host; 3], [Channel; 3]),
+) {
     for (transport, preset) in [("UDP", Config::udp()), ("TCP", Config::tcp([]))] {
         println!("{transport}");
         simulate(async |net| {
@@ -21,7 +29,7 @@ fn on_both_transports(test: impl AsyncFn(TestNet, [Host; 3], [Channel; 3])) {
             let hosts = net.hosts(["A", "B", "C"]);
             let mut channels = Vec::new();
             for host in &hosts {
-                channels.push(join(host.builder_with(preset.clone())).await);
+                channels.push(join(customize(host.builder_with(preset.clone()))).await);
             }
             until(|| channels.iter().all(|channel| size(channel) == 3)).await;
             sleep(ms(100)).await;
@@ -58,7 +66,6 @@ fn filled(len: usize) -> Bytes {
 fn frozen_non_subscriber_gets_nothing_and_delays_nothing() {
     on_both_transports(async |net, hosts, [a, b, c]| {
         let received = count_bytes(&b, "orders").await;
-        let before = c.stats().bytes_received;
         let began = net.elapsed();
         hosts[2].pause(secs(4));
         let orders = topic(&a, "orders");
@@ -68,7 +75,8 @@ fn frozen_non_subscriber_gets_nothing_and_delays_nothing() {
         until(|| received.load(Relaxed) == 10_000_000).await;
         assert!(net.elapsed() - began < secs(2), "{:?}", net.elapsed() - began);
         sleep(secs(5)).await;
-        assert!(c.stats().bytes_received - before < 20_000);
+        assert_eq!(routes_metric(&b, "delivered_messages").await, 1_000);
+        assert_eq!(routes_metric(&c, "delivered_messages").await, 0);
     });
 }
 
@@ -184,5 +192,114 @@ fn silent_publisher_delays_one_subscribe_which_then_gets_a_gap() {
         assert!(net.elapsed() - began >= secs(3));
         topic(&a, "first").publish(&filled(1)).await.unwrap();
         assert_eq!(value(subscriptions[0].next().await), Ok(filled(1)));
+    });
+}
+
+#[test]
+fn dead_non_subscriber_delays_no_acknowledgement() {
+    on_both_transports(async |net, hosts, [a, b, c]| {
+        let _received = count_bytes(&b, "orders").await;
+        hosts[2].pause(secs(60));
+        let began = net.elapsed();
+        for level in [SyncLevel::OnReceive, SyncLevel::OnContiguous, SyncLevel::OnDeliver] {
+            let options = AckOptions::default().with_level(level);
+            let orders = topic(&a, "orders");
+            let outcome = orders.publish_and_wait_with(&filled(10), options).await.unwrap();
+            assert_eq!(outcome.acknowledged, [b.address()], "{level:?}");
+            assert_eq!(outcome.not_subscribed, [a.address(), c.address()], "{level:?}");
+            assert!(outcome.is_success(), "{outcome:?}");
+        }
+        assert!(net.elapsed() - began < ms(100), "{:?}", net.elapsed() - began);
+    });
+}
+
+#[test]
+fn former_subscriber_is_listed_for_the_messages_that_it_left_unread() {
+    on_both_transports(async |_, _, [a, b, _c]| {
+        let subscription = subscribe(&b, "orders").await;
+        let orders = topic(&a, "orders");
+        orders.publish(&filled(10)).await.unwrap();
+        sleep(ms(100)).await;
+        drop(subscription);
+        sleep(secs(3)).await;
+        assert_eq!(orders.subscribers().await, []);
+
+        let outcome = orders.publish_and_wait(&filled(10)).await.unwrap();
+        assert_eq!(outcome.failed_earlier, [b.address()], "{outcome:?}");
+        let outcome = orders.publish_and_wait(&filled(10)).await.unwrap();
+        assert!(outcome.is_success() && outcome.not_subscribed.contains(&b.address()));
+    });
+}
+
+#[test]
+fn contiguous_acknowledgement_follows_the_earlier_messages_of_other_topics() {
+    const LARGE: usize = 1_000_000;
+    on_both_transports(async |net, _, [a, b, _c]| {
+        net.set_link_rate(Some(10_000_000));
+        let _small = count_bytes(&b, "small").await;
+        let mut large = subscribe(&b, "large").await;
+        topic(&a, "large").publish(&filled(LARGE)).await.unwrap();
+        let confirm = async |level| {
+            let options = AckOptions::default().with_level(level);
+            let small = topic(&a, "small");
+            let outcome = small.publish_and_wait_with(&filled(10), options).await.unwrap();
+            assert_eq!(outcome.acknowledged, [b.address()]);
+        };
+        confirm(SyncLevel::OnDeliver).await;
+        assert!(large.try_next().is_none());
+        confirm(SyncLevel::OnContiguous).await;
+        assert_eq!(value(large.try_next()), Ok(filled(LARGE)));
+    });
+}
+
+#[test]
+fn flush_covers_the_direct_messages_that_another_member_is_still_sending() {
+    on_both_transports(async |net, _, [a, b, c]| {
+        net.set_link_rate(Some(10_000_000));
+        let mut large = subscribe(&b, "large").await;
+        topic(&a, "large").publish(&filled(1_000_000)).await.unwrap();
+        let mut flush = begin(c.flush(Some(secs(30)))).await;
+        assert!(timeout(secs(5), &mut flush).await.is_err());
+        assert_eq!(value(large.try_next()), Ok(filled(1_000_000)));
+        large.ack();
+        assert!(flush.await.unwrap().is_success());
+    });
+}
+
+#[test]
+fn most_specific_declaration_selects_the_carrier() {
+    let declare = |builder: ChannelBuilder| {
+        builder.broadcast("news/").direct("news/local/").broadcast("news/local/alarm")
+    };
+    on_both_transports_with(declare, async |_, _, [a, _b, c]| {
+        for (name, is_broadcast) in [
+            ("news", false),
+            ("news/world", true),
+            ("news/local/sport", false),
+            ("news/local/alarm", true),
+            ("news/local/alarms", false),
+        ] {
+            let before = routes_metric(&c, "delivered_messages").await;
+            let mut subscription = subscribe(&c, name).await;
+            topic(&a, name).publish(&filled(1)).await.unwrap();
+            assert_eq!(value(subscription.next().await), Ok(filled(1)));
+            let direct = routes_metric(&c, "delivered_messages").await - before;
+            assert_eq!(direct, u64::from(!is_broadcast), "{name}");
+        }
+    });
+}
+
+#[test]
+fn topic_lists_the_members_that_subscribe() {
+    on_both_transports(async |_, _, [a, b, c]| {
+        let room = topic(&a, "room/1");
+        assert_eq!(room.subscribers().await, []);
+        let _own = subscribe(&a, "room/1").await;
+        let _other_topic = subscribe(&b, "room/2").await;
+        let by_prefix = c.subscribe_prefix::<()>("room/").await;
+        assert_eq!(room.subscribers().await, [a.address(), c.address()]);
+        drop(by_prefix);
+        sleep(secs(3)).await;
+        assert_eq!(room.subscribers().await, [a.address()]);
     });
 }

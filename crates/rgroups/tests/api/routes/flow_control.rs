@@ -75,9 +75,9 @@ fn both_sides_charge_the_size_of_a_message_or_the_minimum_cost() {
             for (len, charged) in [(8, 128..=128), (5_000, 5_128..=5_192)] {
                 a.send_sized(0, len).await;
                 sleep(secs(1)).await;
-                let outstanding = a.direct_gauge("outstanding_bytes").await;
+                let outstanding = super::routes_metric(&a.channel, "outstanding_bytes").await;
                 assert!(charged.contains(&outstanding), "{outstanding}");
-                assert_eq!(b.direct_gauge("unconsumed_bytes").await, outstanding);
+                assert_eq!(super::routes_metric(&b.channel, "unconsumed_bytes").await, outstanding);
             }
             return;
         }
@@ -134,7 +134,10 @@ fn credit_is_replenished_at_the_threshold() {
                 for number in 1..=4 {
                     a.send_sized(number, SIZE).await;
                     sleep(ms(50)).await;
-                    assert_eq!(a.direct_gauge("outstanding_bytes").await == 0, number == 4);
+                    assert_eq!(
+                        super::routes_metric(&a.channel, "outstanding_bytes").await == 0,
+                        number == 4
+                    );
                 }
                 return;
             }

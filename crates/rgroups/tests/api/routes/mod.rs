@@ -5,6 +5,7 @@
 
 mod batches;
 mod direct;
+mod direct_calls;
 mod drain;
 mod exclusion;
 mod fan_out;
@@ -17,6 +18,7 @@ mod isolation;
 mod member;
 mod multiplexed;
 mod outcome;
+mod prefixes;
 mod replies;
 mod route;
 mod spans;
@@ -74,6 +76,13 @@ async fn pair(
     let b = join(customize(net.host("B").builder_with(config()))).await;
     until(|| size(&a) == 2).await;
     [a, b]
+}
+
+/// Returns a counter or gauge of the layer ROUTES.
+async fn routes_metric(channel: &Channel, name: &str) -> u64 {
+    let inspection = channel.inspect().await.expect("open");
+    let mut metrics = inspection.counters.into_iter();
+    metrics.find(|(layer, metric, _)| layer == "ROUTES" && metric == name).expect("it exists").2
 }
 
 /// Returns the value or the gap that a subscription has yielded.

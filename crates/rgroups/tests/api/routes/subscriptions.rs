@@ -2,7 +2,6 @@
 
 use super::{pair, value};
 use crate::simulated::{begin, each, join, ms, secs, simulate_topics, size, start, until, voter};
-use futures_util::future::join_all;
 use rgroups::{AckOptions, Config, Event, Message, SendError};
 use std::time::Instant;
 use tokio::time::{sleep, timeout};
@@ -225,7 +224,10 @@ fn dropping_50_000_subscriptions_takes_about_as_long_as_creating_them() {
         let [a, b] = pair(&net, |builder| builder).await;
         let topic = b.topic::<u8>("t");
         let began = Instant::now();
-        let mut subscriptions = join_all((0..50_000).map(|_| topic.subscribe())).await;
+        let mut subscriptions = Vec::new();
+        for subscribe in Vec::from_iter((0..50_000).map(|_| topic.subscribe())) {
+            subscriptions.push(subscribe.await);
+        }
         let creating = began.elapsed();
         a.topic::<u8>("t").publish(&1).await.unwrap();
         for subscription in &mut subscriptions {
