@@ -60,8 +60,9 @@ fn credit_above_the_memory_budget_warns_once() {
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
     let logged = warnings();
-    assert_eq!(logged.len(), 1, "one other member has 5 MB of credit");
-    assert!(logged[0].contains("5000000") && logged[0].contains("4000000"), "{logged:?}");
+    assert_eq!(logged.len(), 1, "one other member has too much credit");
+    // MFC and UFC give it 5 MB, and ROUTES twice the credit of MFC.
+    assert!(logged[0].contains("11000000") && logged[0].contains("4000000"), "{logged:?}");
     let _third = join(u64::MAX);
     loop {
         match block_on(events.next()) {

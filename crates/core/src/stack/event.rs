@@ -5,10 +5,12 @@ use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::suspensions::Suspension;
 use crate::wire::PingData;
 use crate::wire::route::Route;
+use crate::wire::session::RouteHash;
 use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewChange, ViewId, Withdrawal};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
+use smallvec::SmallVec;
 
 /// The direction in which a message or event travels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,7 +239,7 @@ pub enum AckEvent {
     /// confirm their arrival now.
     ConfirmDirect,
     /// Up, from ROUTES to RSVP: messages of a direct topic have been admitted.
-    Addressed(alloc::boxed::Box<crate::protocols::routes::Addressed>),
+    Addressed(alloc::boxed::Box<Addressed>),
     /// Up, from ROUTES to RSVP: the session with a member was replaced. Neither the direct messages that it
     /// has not acknowledged nor their acknowledgements need arrive.
     SessionReset {
@@ -358,6 +360,19 @@ pub enum FlowEvent {
         /// Whether the window is full, so that no multicast may be admitted.
         full: bool,
     },
+}
+
+/// The content of [`AckEvent::Addressed`].
+#[derive(Clone, Debug)]
+pub struct Addressed {
+    /// The hash of the topic, unless a higher layer has made its frame unreadable.
+    pub route: Option<RouteHash>,
+    /// The id of the send, if the message is synchronous.
+    pub id: Option<u64>,
+    /// The addressees that want the topic.
+    pub subscribers: SmallVec<[Uuid; 4]>,
+    /// The other addressees, which get a synchronous message because they have not confirmed earlier ones.
+    pub former: Vec<Uuid>,
 }
 
 /// This member's interest in [direct routes](crate::protocols::routes). All travel down, from the

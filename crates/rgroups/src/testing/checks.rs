@@ -151,7 +151,8 @@ mod tests {
             let [a, b] = net.hosts(["a", "b"]);
             let receiver = a.builder().join("test").await.unwrap();
             let mut subscription = receiver.topic::<u8>("t").subscribe().await;
-            let sender = b.builder().join("test").await.unwrap();
+            // With a direct topic, the sender's window would show a leak before the receiver's ledger.
+            let sender = b.builder().broadcast("t").join("test").await.unwrap();
             a.spawn(async move {
                 while subscription.next().await.is_some() {
                     subscription.defer().ack();

@@ -48,7 +48,6 @@ use core::time::Duration;
 use interest::OwnInterest;
 use publishing::OpenChunk;
 use session::Session;
-use smallvec::SmallVec;
 use subscribing::PendingSubscribe;
 use target::Target;
 use waiting::WaitingMessages;
@@ -86,19 +85,6 @@ impl RoutesConfig {
     fn exclusion_timeout(&self, is_call: bool) -> Option<Duration> {
         if is_call { self.call_exclusion_timeout } else { self.topic_exclusion_timeout }
     }
-}
-
-/// The content of [`AckEvent::Addressed`].
-#[derive(Clone, Debug)]
-pub struct Addressed {
-    /// The hash of the topic, unless a higher layer has made its frame unreadable.
-    pub route: Option<RouteHash>,
-    /// The id of the send, if the message is synchronous.
-    pub id: Option<u64>,
-    /// The addressees that want the topic.
-    pub subscribers: SmallVec<[Uuid; 4]>,
-    /// The other addressees, which get a synchronous message because they have not confirmed earlier ones.
-    pub former: Vec<Uuid>,
 }
 
 /// The body of a [`Notice`]: the unsent replies of a method to one caller have exceeded their budget, or

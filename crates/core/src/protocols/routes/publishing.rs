@@ -6,7 +6,8 @@
 use super::scheduler::{Content, Messages};
 use super::target::{Class, Stream, Target};
 use super::waiting::{Confirmation, Envelope, WaitingMessage};
-use super::{Addressed, Routes, SEND, cost_of, frame_len};
+use super::{Routes, SEND, cost_of, frame_len};
+use crate::stack::event::Addressed;
 use crate::stack::query::{DirectBlockers, DirectCapacity};
 use crate::types::capabilities::has_direct_routes;
 use crate::wire::route::same_route_len;

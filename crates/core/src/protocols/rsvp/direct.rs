@@ -7,7 +7,7 @@
 use super::Rsvp;
 use super::addressees::{Addressees, Status};
 use super::waiting::Carrier;
-use crate::protocols::routes::Addressed;
+use crate::stack::event::Addressed;
 use crate::types::capabilities::is_visible_to;
 use crate::types::incident::Scope;
 use crate::{Cx, Uuid};
