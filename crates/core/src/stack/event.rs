@@ -56,6 +56,9 @@ pub enum MembershipEvent {
     /// Down, from the admission layer: the application is closing, and its operations end.
     /// `Disconnect` follows once its messages have arrived.
     Closing,
+    /// Down, from the admission layer, before `Disconnect`: accepted multicasts or messages of topics may never
+    /// arrive, so the leave must not count as graceful.
+    MessagesAbandoned,
     /// Down, then up, from GMS: this view is installed. `Group::view` already shows it.
     View(ViewChange),
     /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create their
@@ -252,6 +255,13 @@ pub enum AckEvent {
     },
     /// Up, from ROUTES to RSVP: this member may lack direct messages, although no separation has caused that.
     MissedDirect,
+    /// Up, from ROUTES to RSVP: a member has confirmed a subscription whose subscribe had returned already.
+    LateSubscribe {
+        /// The member, which may have published without this one meanwhile.
+        peer: Uuid,
+        /// The hash of the topic, or `None` for a prefix or a join.
+        route: Option<u64>,
+    },
     /// Down, from the admission layer, repeatedly before a leave: asks the given member (`None`:
     /// every member) to confirm the messages sent to it before the first such event.
     Confirm(Option<Uuid>),
@@ -375,7 +385,7 @@ pub struct Addressed {
     pub former: Vec<Uuid>,
 }
 
-/// This member's interest in [direct routes](crate::protocols::routes). All travel down, from the
+/// Requests to [ROUTES](crate::protocols::routes). All travel down, and unless noted from the
 /// admission layer. Subscriptions count even while the member has no view.
 #[derive(Clone, Debug)]
 pub enum RouteEvent {
@@ -390,6 +400,13 @@ pub enum RouteEvent {
         route: Option<Route>,
         /// The operation.
         op: OpId,
+    },
+    /// From RPC: the caller waits no longer for a reply that may be unsent.
+    CancelReply {
+        /// The receiver of the reply.
+        caller: Uuid,
+        /// Its id of the RPC.
+        id: i64,
     },
 }
 

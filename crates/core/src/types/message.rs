@@ -65,6 +65,8 @@ pub enum CallRole {
     Reply {
         /// The caller's deadline, if it has one.
         expires: Option<Time>,
+        /// The caller's id of the RPC, unless this describes several replies.
+        id: Option<i64>,
     },
 }
 

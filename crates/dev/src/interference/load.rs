@@ -117,8 +117,10 @@ impl Load {
                 }
             }
             Self::SubscribeToIdleTopics => {
+                // One round trip for each would take longer than the whole row.
                 for n in 0..100_000 {
-                    tasks.spawn(read(subscribe(&format!("idle/{n}")).await));
+                    let subscribing = subscribe(&format!("idle/{n}"));
+                    tasks.spawn(async { read(subscribing.await).await });
                     progress.advance();
                 }
             }

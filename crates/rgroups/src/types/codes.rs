@@ -511,6 +511,12 @@ pub const ALL: &[Code] = &[
          subscriptions first",
     ),
     code(
+        "RG0456",
+        None,
+        "a busy direct topic that most members read is sent once per subscriber, although the transport has IP multicast",
+        "declare it with ChannelBuilder::broadcast, unless slow non-subscribers must not delay it",
+    ),
+    code(
         "RG0500",
         None,
         "the member is reachable from other hosts without authentication or encryption",

@@ -5,6 +5,7 @@ use super::member::Unread;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, Publication, TopicEvent};
 use bytes::Bytes;
+use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::routes::MessagesMissed;
 use rgroups_core::types::route::frame_of;
 use rgroups_core::types::send::SendRequest;
@@ -23,6 +24,9 @@ const PUBLISH_OP_IDS: Range<u64> = 1 << 37..1 << 38;
 pub(super) type Subscriptions = BTreeSet<u8>;
 
 fn route(topic: u8) -> Route {
+    if topic == TopicEvent::ALL_TOPICS {
+        return Route::new(RouteKind::Prefix, "");
+    }
     Route::new(RouteKind::Topic, &topic.to_string())
 }
 
@@ -34,6 +38,9 @@ fn frame(Publication { topic, number }: Publication, size: usize) -> Bytes {
 }
 
 fn topic_of(route: &Route) -> Option<u8> {
+    if route.is(RouteKind::Prefix) {
+        return Some(TopicEvent::ALL_TOPICS);
+    }
     route.name().parse().ok()
 }
 
@@ -113,6 +120,12 @@ impl Cluster {
             }
             AppEvent::Blocked { op: Some(op), .. } => return PUBLISH_OP_IDS.contains(&op.0),
             AppEvent::Notice(notice) => {
+                if let Some(&Departing { member, by, eviction_reason: None }) = notice.body.get()
+                    && member == by
+                    && self.topic_operations > 0
+                {
+                    self.record_topic_event(incarnation, TopicEvent::GracefulLeave(member));
+                }
                 let Some(MessagesMissed { from, route, .. }) = notice.body.get() else {
                     return false;
                 };

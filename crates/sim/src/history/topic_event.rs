@@ -42,4 +42,11 @@ pub enum TopicEvent {
         from: Uuid,
         topic: Option<u8>,
     },
+    /// The member has learned that this publisher leaves gracefully, so its removal causes no gap.
+    GracefulLeave(Uuid),
+}
+
+impl TopicEvent {
+    /// The topic number of a subscription to the empty prefix, which matches all topics.
+    pub const ALL_TOPICS: u8 = u8::MAX;
 }

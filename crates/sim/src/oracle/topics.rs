@@ -76,6 +76,7 @@ impl Index {
                     index.published.extend(messages.filter(|_| is_success));
                 }
                 TopicEvent::Gap { from, topic } => index.gaps.push((at, member, from, topic)),
+                TopicEvent::GracefulLeave(_) => {}
                 TopicEvent::Delivered { from, publication } => {
                     let sent =
                         publication.filter(|m| started.get(&m.number) == Some(&(from, m.topic)));
@@ -118,7 +119,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let index = Index::of(h, &mut found);
     for subscription in &index.subscriptions {
         let messages = index.published.iter().filter(|message| {
-            message.publication.topic == subscription.topic
+            [message.publication.topic, TopicEvent::ALL_TOPICS].contains(&subscription.topic)
                 && message.started > subscription.returned
         });
         found.extend(messages.filter_map(|m| is_delivered(h, &index, subscription, m)));
@@ -151,7 +152,7 @@ fn is_delivered(
     let has_gap = index.gaps.iter().any(|(at, to, publisher, of)| {
         *at > message.started
             && (*to, *publisher) == (member, from)
-            && of.is_none_or(|t| t == topic)
+            && of.is_none_or(|t| t == subscription.topic)
     });
     let exemption = if has_message || has_gap { None } else { exemption(h, member, message) };
     tally::violates(Invariant::TopicDelivery, has_message || has_gap, exemption).then(|| {
@@ -178,7 +179,10 @@ fn exemption(h: &History, member: Incarnation, message: &Published) -> Option<Ex
     if matches!(h.entries[end].event, EventKind::Died { .. }) {
         Some(Exemption::CrashedSender)
     } else if is_incomplete {
-        Some(Exemption::IncompleteClose)
+        let seems_graceful = h.entries_of(member).any(|(_, entry)| {
+            matches!(entry.event, EventKind::Topic(TopicEvent::GracefulLeave(of)) if of == h.id(publisher))
+        });
+        (!seems_graceful).then_some(Exemption::IncompleteClose)
     } else {
         was_separated(h, member, message).then_some(Exemption::SeparatedMembers)
     }

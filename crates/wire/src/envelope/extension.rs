@@ -209,6 +209,8 @@ pub enum Extension {
     Acks(Box<AckList>),
     /// The header of a frame of ROUTES.
     Session(Box<SessionFrame>),
+    /// On a LEAVE_REQ: the sender has given up on messages that its subscribers may lack.
+    MessagesAbandoned,
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

@@ -81,6 +81,12 @@ pub enum AckEntry {
         /// Whether the message was a multicast.
         multicast: bool,
     },
+    /// A subscribe of the receiver returned before the sender knew of it, so the receiver may lack messages
+    /// that the sender has not addressed to it.
+    LateSubscribe {
+        /// The hash of the topic, or `None` for any direct topic.
+        route: Option<u64>,
+    },
 }
 
 /// Asks whether the receiver has missed a synchronous multicast.

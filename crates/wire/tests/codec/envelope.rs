@@ -27,6 +27,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         AckEntry::Failure { route: 258, multicast: true, id: Some(301) },
         AckEntry::Failure { route: 0, multicast: false, id: None },
         AckEntry::Loss { multicast: true },
+        AckEntry::LateSubscribe { route: Some(258) },
     ];
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
@@ -99,9 +100,10 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::Quarantined(MEMBER), "2f M"),
         (
             Extension::Acks(Box::new(AckList { reunited_in: 7, entries })),
-            "30 07 04 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01",
+            "30 07 05 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01 03 01 8202",
         ),
         (super::session::extension(FrameKind::Ping), "31 07 01 ac02 06"),
+        (Extension::MessagesAbandoned, "32"),
     ]
 }
 

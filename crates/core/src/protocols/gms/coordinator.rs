@@ -458,10 +458,16 @@ impl Gms {
         if leaver == src {
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
-        self.queue_leave(leaver, src, cx);
-        if let Some(wire::Extension::LeftVoluntarily(members)) =
-            request.headers.extension_of(ProtId::GMS)
-        {
+        let extension = request.headers.extension_of(ProtId::GMS);
+        if let Some(wire::Extension::MessagesAbandoned) = extension {
+            // Without a notice of the departure, the applications take the member for lost.
+            if self.requests.leave(leaver, cx.now) {
+                self.stop_waiting_for(leaver, cx);
+            }
+        } else {
+            self.queue_leave(leaver, src, cx);
+        }
+        if let Some(wire::Extension::LeftVoluntarily(members)) = extension {
             for &member in members {
                 if member != cx.local() && self.is_member(member) {
                     self.queue_leave(member, member, cx);

@@ -143,7 +143,11 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         let phase = leave.phase;
         if leave.notified.insert(leaver) {
-            cx.send_down(payload::leave_request(leaver, local));
+            let mut request = payload::leave_request(leaver, local);
+            if self.has_abandoned_messages {
+                request.headers.put_extension(Extension::MessagesAbandoned);
+            }
+            cx.send_down(request);
         }
         if !matches!(phase, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
             self.respond_to_all_leavers(cx);
@@ -326,7 +330,9 @@ impl Gms {
     /// because its successor may have missed their view.
     fn send_leave_request(&self, mut request: Message, cx: &mut Cx<'_>) {
         let are_removed = self.voluntary_leavers.iter().all(|m| self.has_removed(*m));
-        if cx.group().is_coordinator() && are_removed {
+        if self.has_abandoned_messages {
+            request.headers.put_extension(Extension::MessagesAbandoned);
+        } else if cx.group().is_coordinator() && are_removed {
             self.list_voluntary_leavers(&mut request, cx.local());
         }
         cx.send_down(request);

@@ -190,6 +190,8 @@ pub struct Gms {
     leave_responses: LeaveResponses,
     /// The members that left at their own request in the last view change that had any.
     voluntary_leavers: Vec<Uuid>,
+    /// Whether this member's leave request is to have [`Extension::MessagesAbandoned`](crate::wire::Extension).
+    has_abandoned_messages: bool,
     /// The evictions that this member has requested.
     evictions: Vec<Eviction>,
     merges: MergeHistory,
@@ -446,6 +448,9 @@ impl Protocol for Gms {
                 // The layers below must see `Connect` before they are asked to find members.
                 cx.raise(Dir::Down, MembershipEvent::Connect);
                 self.connect(cx);
+            }
+            (Dir::Down, Event::Membership(MembershipEvent::MessagesAbandoned)) => {
+                self.has_abandoned_messages = true;
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 cx.raise(Dir::Down, MembershipEvent::Disconnect);

@@ -12,8 +12,11 @@ use core::time::Duration;
 pub(super) const HAS_PREFIXES: RouteHash = 3;
 /// How long an entry outlasts its last subscription, so that a quick succession of them costs nothing.
 const LINGER: Duration = Duration::from_secs(1);
-/// The least time between two announcements.
+/// The least time between two announcements. Under sustained changes, it applies to each peer's copy, so
+/// that their traffic does not grow with the group.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_millis(1);
+/// The number of copies that are exempt from that after a quiet period.
+const ANNOUNCEMENT_BURST: u32 = 500;
 /// The number of entries beyond which a peer counts as wanting everything.
 const MAX_PEER_ENTRIES: usize = if cfg!(test) { 5_000 } else { 1_000_000 };
 
@@ -44,6 +47,8 @@ pub(super) struct OwnInterest {
     /// The routes whose entry has been added or removed since.
     changed: BTreeSet<RouteHash>,
     next_announcement: Time,
+    /// When the copies of all earlier announcements would have left at the sustained rate.
+    paced_until: Time,
     /// The entries that may expire, in order.
     expiries: VecDeque<(Time, RouteHash)>,
     /// The encoded table, which new sessions share.
@@ -58,6 +63,7 @@ impl Default for OwnInterest {
             newest_entry_version: 0,
             changed: BTreeSet::new(),
             next_announcement: Time::ZERO,
+            paced_until: Time::ZERO,
             expiries: VecDeque::new(),
             snapshot: None,
         }
@@ -114,7 +120,7 @@ impl OwnInterest {
     }
 
     /// Removes the expired entries, and starts a new version if anything has changed.
-    pub(super) fn announce(&mut self, now: Time) -> Option<Announcement> {
+    pub(super) fn announce(&mut self, now: Time, peers: u32) -> Option<Announcement> {
         self.next_announcement = now + ANNOUNCEMENT_INTERVAL;
         while let Some(&(_, route)) = self.expiries.front().filter(|(at, _)| *at <= now) {
             self.expiries.pop_front();
@@ -127,6 +133,10 @@ impl OwnInterest {
         if self.changed.is_empty() {
             return None;
         }
+        self.paced_until = self.paced_until.max(now) + ANNOUNCEMENT_INTERVAL * peers;
+        let burst = ANNOUNCEMENT_INTERVAL * ANNOUNCEMENT_BURST;
+        let excess = self.paced_until.since(now).saturating_sub(burst);
+        self.next_announcement = self.next_announcement.max(now + excess);
         self.version += 1;
         let changed = core::mem::take(&mut self.changed);
         let select = |is_wanted| {

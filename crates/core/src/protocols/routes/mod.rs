@@ -6,12 +6,14 @@
 //!
 //! - `session` has the state that this member keeps for each peer.
 //! - `interest` and `subscribing` tell the peers which topics this member wants.
-//! - `publishing` admits messages by their `target` and the `windows`. The others are `waiting`, and
-//!   `stalls` handles the windows that stay full.
+//! - `publishing` admits messages by their `target` and the `windows`. The others are `waiting` on the
+//!   `wait_list`, and `stalls` handles the windows that stay full.
 //! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
 //! - `receiving` handles the frames of the peers, and `accounts` returns their credit.
+//! - `fan_out` finds the topics that should be broadcast.
 
 mod accounts;
+mod fan_out;
 mod interest;
 mod publishing;
 mod queue_limit;
@@ -23,9 +25,11 @@ mod subscribing;
 mod target;
 #[cfg(test)]
 mod tests;
+mod wait_list;
 mod waiting;
 mod windows;
 
+pub use fan_out::CostlyFanOut;
 pub use windows::RESERVE_PER_ROUTE;
 
 use crate::protocols::flow::{MfcConfig, SlowMember, UfcConfig};
@@ -45,6 +49,7 @@ use crate::{
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
+use fan_out::FanOutMonitor;
 use interest::OwnInterest;
 use publishing::OpenChunk;
 use session::Session;
@@ -183,7 +188,11 @@ pub struct Routes {
     waiting: WaitingMessages,
     /// Whether a waiting message may fit now.
     may_admit: bool,
+    /// Whether the interest of a peer has changed while messages waited. That can move them to another window,
+    /// which the next periodic check finds out. Doing so at once would make each subscribe visit them all.
+    has_stale_obstacles: bool,
     chunk: OpenChunk,
+    fan_out: FanOutMonitor,
     /// The position of the last message of a topic.
     last_position: u64,
     /// Whether RSVP is above this layer.
@@ -202,8 +211,10 @@ struct Counters {
     unaddressed: u64,
     delivered: u64,
     frames_sent: u64,
+    /// How often a blocked stream was examined.
+    admission_checks: u64,
     resets: u64,
-    /// The chunks of replies, and the large replies, that were discarded at their deadline.
+    /// The chunks of replies, and the large replies, that were discarded at their deadline or cancellation.
     expired_replies: u64,
     exclusions_requested: u64,
 }
@@ -229,6 +240,7 @@ impl Routes {
             let has_lost_messages = previous.may_lack_topics_before(u64::MAX);
             cx.raise(Dir::Up, AckEvent::SessionReset { peer, reunited_in, has_lost_messages });
             session.succeed(previous);
+            self.waiting.streams.wake_all();
         }
         self.sessions.insert(peer, session);
         self.may_admit = true;
@@ -261,6 +273,7 @@ impl Routes {
             self.open_session(peer, next, is_reunited, cx);
         }
         self.early_peers.retain(|peer| !view.contains(*peer) && self.sessions.contains_key(peer));
+        self.waiting.streams.wake_all();
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);
     }
@@ -402,6 +415,12 @@ impl Protocol for Routes {
                 self.await_interest(route.as_ref(), *op, cx);
                 return Flow::Stop;
             }
+            (Dir::Down, Event::Route(RouteEvent::CancelReply { caller, id })) => {
+                if let Some(session) = self.sessions.get_mut(caller) {
+                    session.scheduler.cancel_reply(*id);
+                }
+                return Flow::Stop;
+            }
             (Dir::Down, Event::Ack(AckEvent::ConfirmDirect)) => {
                 self.send(cx);
                 for (peer, session) in &mut self.sessions {
@@ -427,6 +446,11 @@ impl Protocol for Routes {
                 for session in self.sessions.values_mut() {
                     session.ping_if_overdue(cx.now);
                     self.counters.expired_replies += session.scheduler.expire_all(cx.now);
+                }
+                if core::mem::take(&mut self.has_stale_obstacles) {
+                    self.waiting.streams.wake_all();
+                    self.may_admit = true;
+                    self.send(cx);
                 }
                 self.check_stalls(cx);
             }
@@ -495,6 +519,7 @@ impl Protocol for Routes {
         out("unaddressed_messages", self.counters.unaddressed);
         out("delivered_messages", self.counters.delivered);
         out("frames_sent", self.counters.frames_sent);
+        out("admission_checks", self.counters.admission_checks);
         out("blocked_routes", self.waiting.stream_count() as u64);
         out("unsent_reply_bytes", sum(|session| session.scheduler.reply_bytes()));
         out("expired_replies", self.counters.expired_replies);
@@ -508,7 +533,7 @@ impl Protocol for Routes {
         check.timer(self.interest.next_change().is_some(), ANNOUNCE, "changes of the interest");
         check.timer(self.may_admit || !self.chunk.is_empty(), SEND, "admitted messages");
         self.waiting.check_invariants(check);
-        if !self.may_admit {
+        if !self.may_admit && !self.has_stale_obstacles {
             for head in self.waiting.heads() {
                 check.require(self.must_wait(head), "a message waits only for a full window");
             }

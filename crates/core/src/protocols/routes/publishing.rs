@@ -3,8 +3,10 @@
 //! A message is admitted when all its addressees have room in their windows. Until then it waits, and delays
 //! only the later messages of its stream.
 
+use super::fan_out::FanOutMonitor;
 use super::scheduler::{Content, Messages};
 use super::target::{Class, Stream, Target};
+use super::wait_list::Obstacle;
 use super::waiting::{Confirmation, Envelope, WaitingMessage};
 use super::{Routes, SEND, cost_of, frame_len};
 use crate::stack::event::Addressed;
@@ -106,10 +108,13 @@ impl Routes {
     }
 
     fn wait(&mut self, message: WaitingMessage, cx: &mut Cx<'_>) {
-        if self.waiting.head(message.envelope.target.stream()).is_none() {
-            self.note_blocked(&message, cx);
-        }
+        let stream = message.envelope.target.stream();
+        let is_first = self.waiting.head(stream).is_none();
         self.waiting.push(message);
+        if is_first {
+            // This finds its obstacle.
+            self.admit_stream(stream, cx);
+        }
     }
 
     /// Admits as many of `payloads` as fit, unless messages of their stream wait. Returns their number.
@@ -124,10 +129,12 @@ impl Routes {
             return 0;
         }
         let mut admitted = 0;
-        while admitted < payloads.len()
-            && let count @ 1.. = self.admit(envelope, &payloads[admitted..], cx)
-        {
-            admitted += count;
+        while let Some(next) = payloads.get(admitted) {
+            let addressees = self.addressees(target, envelope.subset());
+            if self.obstacle(envelope, &addressees, cost_of(next.len())).is_some() {
+                break;
+            }
+            admitted += self.admit(envelope, addressees, &payloads[admitted..], cx);
         }
         admitted
     }
@@ -154,21 +161,26 @@ impl Routes {
     pub(super) fn blocking_windows(&self, message: &WaitingMessage) -> Addressees {
         let envelope = &message.envelope;
         let addressees = self.addressees(&envelope.target, envelope.subset());
-        let mut blocking = addressees.clone();
-        blocking.retain(|(peer, window)| !self.fits(*peer, *window, message.cost()));
-        for earlier in self.overtaken_by(envelope, &addressees) {
-            let windows = self.addressees(&earlier.envelope.target, earlier.envelope.subset());
-            let full =
-                windows.iter().filter(|(peer, window)| !self.fits(*peer, *window, earlier.cost()));
-            blocking.extend(full.copied());
+        let mut blocking = Addressees::new();
+        for message in core::iter::once(message).chain(self.overtaken_by(envelope, &addressees)) {
+            let target = &message.envelope.target;
+            for (peer, window) in self.addressees(target, message.envelope.subset()) {
+                if !self.fits(target, peer, window, message.cost()) {
+                    blocking.push((peer, window));
+                }
+            }
         }
         blocking.sort_unstable();
         blocking.dedup_by_key(|(peer, _)| *peer);
         blocking
     }
 
-    fn fits(&self, peer: Uuid, window: RouteHash, cost: u64) -> bool {
-        window == NO_WINDOW || self.sessions.get(&peer).is_none_or(|s| s.windows.fits(window, cost))
+    /// Returns whether a window has room for a message, and no other stream has an earlier claim to it.
+    fn fits(&self, target: &Target, peer: Uuid, window: RouteHash, cost: u64) -> bool {
+        let Some(session) = self.sessions.get(&peer) else { return true };
+        window == NO_WINDOW
+            || session.windows.fits(window, cost)
+                && !self.waiting.streams.has_earlier(peer, window, target.stream())
     }
 
     /// If `envelope` is that of a barrier, returns the first messages of the other topics that it waits for.
@@ -189,25 +201,37 @@ impl Routes {
     pub(super) fn must_wait(&self, message: &WaitingMessage) -> bool {
         let envelope = &message.envelope;
         let addressees = self.addressees(&envelope.target, envelope.subset());
-        !self.may_admit(envelope, &addressees, message.cost())
+        self.obstacle(envelope, &addressees, message.cost()).is_some()
     }
 
-    fn may_admit(&self, envelope: &Envelope, addressees: &Addressees, cost: u64) -> bool {
-        addressees.iter().all(|(peer, window)| self.fits(*peer, *window, cost))
-            && self.overtaken_by(envelope, addressees).next().is_none()
-    }
-
-    /// Admits the first of `payloads` if it fits, and further ones within the windows. Returns their number.
-    fn admit(&mut self, envelope: &Envelope, payloads: &[Bytes], cx: &mut Cx<'_>) -> usize {
-        let target = &envelope.target;
-        let mut addressees = self.addressees(target, envelope.subset());
-        let mut cost = cost_of(payloads[0].len());
-        if !self.may_admit(envelope, &addressees, cost) {
-            return 0;
+    fn obstacle(
+        &self,
+        envelope: &Envelope,
+        addressees: &Addressees,
+        cost: u64,
+    ) -> Option<Obstacle> {
+        for &(peer, window) in addressees {
+            if !self.fits(&envelope.target, peer, window, cost) {
+                return Some(Obstacle::Window(peer, window));
+            }
         }
+        self.overtaken_by(envelope, addressees).next().map(|_| Obstacle::EarlierTopics)
+    }
+
+    /// Admits the first of `payloads`, which has no obstacle, and further ones within the windows. Returns
+    /// their number.
+    fn admit(
+        &mut self,
+        envelope: &Envelope,
+        mut addressees: Addressees,
+        payloads: &[Bytes],
+        cx: &mut Cx<'_>,
+    ) -> usize {
+        let target = &envelope.target;
+        let mut cost = cost_of(payloads[0].len());
         let mut count = 1;
         if payloads.len() > 1 {
-            let room = self.room(&addressees).bytes;
+            let room = self.room(target, &addressees).bytes;
             while let Some(next) = payloads.get(count).map(|payload| cost_of(payload.len()))
                 && cost + next <= room
             {
@@ -224,6 +248,9 @@ impl Routes {
             self.counters.published += count as u64;
             if addressees.is_empty() {
                 self.counters.unaddressed += count as u64;
+            }
+            if FanOutMonitor::is_wide(addressees.len(), self.sessions.len()) {
+                self.fan_out.record(target.route, &payloads[0], cost, addressees.len(), cx);
             }
             self.inform_rsvp(envelope, &mut addressees, cx);
         }
@@ -337,38 +364,45 @@ impl Routes {
 
     /// Admits the waiting messages that fit now, and refuses those whose destination has left.
     pub(super) fn admit_waiting(&mut self, cx: &mut Cx<'_>) {
+        if self.waiting.stream_count() == 0 {
+            return;
+        }
+        for (peer, session) in &mut self.sessions {
+            if core::mem::take(&mut session.has_new_credit) {
+                self.waiting.wake_peer(*peer, &session.windows);
+            }
+        }
         loop {
             let accepted = self.waiting.accepted_bytes();
-            for stream in self.waiting.streams_in_turn() {
+            self.waiting.streams.wake_barriers();
+            while let Some(stream) = self.waiting.streams.pop_woken() {
                 self.admit_stream(stream, cx);
             }
             // A barrier may have waited for the messages that have just been admitted.
-            let has_barrier = self.waiting.heads().any(|head| head.envelope.is_barrier());
-            if !has_barrier || self.waiting.accepted_bytes() == accepted {
+            if self.waiting.accepted_bytes() == accepted {
                 return;
             }
         }
     }
 
+    /// Admits the messages of `stream` up to the first that has an obstacle, and parks it there.
     fn admit_stream(&mut self, stream: Stream, cx: &mut Cx<'_>) {
+        self.counters.admission_checks += 1;
         let departed = stream.1.filter(|to| !self.sessions.contains_key(to));
-        let mut has_advanced = false;
         while let Some(head) = self.waiting.head(stream) {
-            if departed.is_none() && self.must_wait(head) {
-                if has_advanced {
-                    let windows = self.blocking_windows(head);
-                    self.note_blocked_windows(&windows, cx);
+            let addressees = self.addressees(&head.envelope.target, head.envelope.subset());
+            if let Some(obstacle) = self.obstacle(&head.envelope, &addressees, head.cost()) {
+                if self.waiting.streams.park(stream, obstacle) {
+                    self.note_blocked(stream, cx);
                 }
                 return;
             }
             let Some(message) = self.waiting.remove(stream, 0) else { return };
-            has_advanced = true;
             if let Some(to) = departed {
                 cx.resolve_if_awaited(message.token, Err(SendRefusal::NotMember(to)));
                 continue;
             }
-            self.admit(&message.envelope, &[message.payload], cx);
-            self.waiting.last_admitted = stream;
+            self.admit(&message.envelope, addressees, &[message.payload], cx);
             cx.resolve_if_awaited(message.token, Ok(()));
         }
     }
@@ -394,14 +428,17 @@ impl Routes {
                 let limited_by = self.blocking_windows(head).first().map(|(peer, _)| *peer);
                 DirectCapacity { bytes: 0, limited_by }
             }
-            None => self.room(&self.addressees(target, None)),
+            None => self.room(target, &self.addressees(target, None)),
         }
     }
 
-    fn room(&self, addressees: &Addressees) -> DirectCapacity {
+    fn room(&self, target: &Target, addressees: &Addressees) -> DirectCapacity {
         let mut least = DirectCapacity { bytes: u64::MAX, limited_by: None };
         for (peer, window) in addressees {
-            let bytes = self.sessions.get(peer).map_or(u64::MAX, |s| s.windows.room(*window));
+            let mut bytes = self.sessions.get(peer).map_or(u64::MAX, |s| s.windows.room(*window));
+            if self.waiting.streams.has_earlier(*peer, *window, target.stream()) {
+                bytes = 0;
+            }
             if bytes < least.bytes {
                 least = DirectCapacity { bytes, limited_by: Some(*peer) };
             }

@@ -170,10 +170,14 @@ impl Routes {
                 session.interest.add(read_hashes(&payload)?);
                 if is_last {
                     session.interest.complete();
+                    self.waiting.streams.wake_all();
                 }
             }
             FrameKind::Subscribe => session.interest.add(read_hashes(&payload)?),
             FrameKind::Unsubscribe => session.interest.remove(read_hashes(&payload)?),
+        }
+        if let FrameKind::Subscribe | FrameKind::Unsubscribe = kind {
+            self.has_stale_obstacles |= self.waiting.stream_count() > 0;
         }
         session.is_report_requested |=
             !matches!(kind, FrameKind::Report { .. } | FrameKind::Blocked);

@@ -3,13 +3,20 @@
 //! Each route has a queue, and so have the changes of this member's interest. The queues take turns by
 //! bytes, as in deficit round robin (Shreedhar and Varghese, SIGCOMM 1995). A large message is cut only
 //! when it is sent, so that other routes pass between its slices.
+//!
+//! Replies need no order. Once one has expired or was cancelled, the newest go first until the queue is empty.
+//! Otherwise each would get its turn just before its deadline, and none would arrive in time.
 
 use super::target::Class;
 use crate::Time;
+use crate::types::message::CallRole;
 use crate::wire::session::{FrameKind, HASH_LEN, Label, RouteHash, Scope};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
+
+/// The number of entries of a queue among which a cancelled reply is sought. Callers give up on the oldest first.
+const MAX_SEARCHED: usize = 256;
 
 /// Describes consecutive messages of one route.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +89,8 @@ struct Queue {
     bytes: u64,
     /// Whether a slice of the first entry has been sent.
     is_started: bool,
+    /// Whether it holds replies, and one has been too late for its caller.
+    is_overloaded: bool,
 }
 
 impl Queue {
@@ -184,20 +193,45 @@ impl Scheduler {
         Some(Frame { kind, payload, content, is_last })
     }
 
-    /// Discards expired replies until the next frame is not one. Returns the number of their entries.
+    /// Discards expired replies until the next frame is not one, and selects the reply that is to be sent. Returns
+    /// the number of discarded entries.
     pub(super) fn expire_next(&mut self, now: Time) -> u64 {
         let mut count = 0;
         while self.reply_bytes > 0
             && let Some(&key) = self.turns.front()
         {
             count += self.expire(key, now);
-            if self.queues.contains_key(&key) {
+            if let Some(queue) = self.queues.get_mut(&key) {
+                if queue.is_overloaded && !queue.is_started {
+                    queue.entries.rotate_right(1);
+                    if queue.first_messages().is_some_and(|newest| newest.class.has_expired(now)) {
+                        continue;
+                    }
+                }
                 break;
             }
             self.turns.pop_front();
             self.sent_in_turn = 0;
         }
         count
+    }
+
+    /// Lets the reply to the RPC `id` expire, unless it has been sent or shares a chunk with others.
+    pub(super) fn cancel_reply(&mut self, id: i64) {
+        for queue in self.queues.values_mut() {
+            if !queue.first_messages().is_some_and(|messages| messages.class.is_reply()) {
+                continue;
+            }
+            queue.is_overloaded = true;
+            for (content, _) in queue.entries.iter_mut().take(MAX_SEARCHED) {
+                if let Content::Chunk(messages) | Content::Large(messages) = content
+                    && let Class::Call(CallRole::Reply { expires, id: own }) = &mut messages.class
+                    && *own == Some(id)
+                {
+                    *expires = Some(Time::ZERO);
+                }
+            }
+        }
     }
 
     /// Like [`Scheduler::expire_next`], for all queues.
@@ -214,12 +248,13 @@ impl Scheduler {
 
     fn expire(&mut self, key: Option<RouteHash>, now: Time) -> u64 {
         let mut count = 0;
-        while let Some(queue) = self.queues.get(&key)
+        while let Some(queue) = self.queues.get_mut(&key)
             && let Some(messages) = queue.first_messages().filter(|m| m.class.has_expired(now))
         {
             if queue.is_started {
                 self.abandoned.push(messages.route);
             }
+            queue.is_overloaded = true;
             self.take(key, usize::MAX);
             count += 1;
         }
@@ -286,7 +321,6 @@ impl Scheduler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::message::CallRole;
     use alloc::vec;
 
     fn messages(route: RouteHash, position: u64) -> Messages {
@@ -328,7 +362,7 @@ mod tests {
     #[test]
     fn expired_reply_is_abandoned_between_its_slices() {
         let reply = |at| {
-            let class = Class::Call(CallRole::Reply { expires: Some(Time(at)) });
+            let class = Class::Call(CallRole::Reply { expires: Some(Time(at)), id: None });
             Content::Large(Messages { class, ..messages(1, 0) })
         };
         let mut scheduler = Scheduler::default();
@@ -341,5 +375,21 @@ mod tests {
         assert_eq!(scheduler.abandoned, [1]);
         assert_eq!(drain(&mut scheduler), [(1, 1_000), (1, 500)]);
         assert_eq!(scheduler.reply_bytes(), 0);
+    }
+
+    #[test]
+    fn newest_reply_goes_first_once_one_has_expired() {
+        let mut scheduler = Scheduler::default();
+        for (expires, len) in [(10, 1), (20, 2), (30, 3), (40, 4), (10, 5)] {
+            let class = Class::Call(CallRole::Reply { expires: Some(Time(expires)), id: None });
+            scheduler
+                .push(Content::Chunk(Messages { class, ..messages(1, 0) }), vec![0; len].into());
+        }
+        let mut sent = Vec::new();
+        while !scheduler.is_empty() {
+            scheduler.expire_next(Time(10));
+            sent.extend(scheduler.pop(1_000).map(|frame| frame.payload.len()));
+        }
+        assert_eq!(sent, [4, 3, 2]);
     }
 }

@@ -10,14 +10,14 @@ use super::scheduler::{Content, Messages, Scheduler};
 use super::stalls::Stall;
 use super::target::reply_route;
 use super::windows::{RESERVE_PER_ROUTE, Windows};
-use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of};
-use crate::wire::route::Route;
+use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of, hash_of};
+use crate::wire::route::{Route, RouteKind};
 use crate::wire::session::{
     CREDIT_LEN, FrameKind, HASH_LEN, RouteHash, SessionFrame, SessionId, write_credits,
     write_hashes,
 };
 use crate::wire::{self, Body, Extension};
-use crate::{Cx, Time, Uuid};
+use crate::{AckEvent, Cx, Dir, Time, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -84,6 +84,8 @@ pub(super) struct Session {
     stalls: BTreeMap<RouteHash, Stall>,
     /// When the peer last returned any credit.
     last_credit: Time,
+    /// Whether the streams that wait for this peer are yet to be woken for that credit.
+    pub(super) has_new_credit: bool,
     pub(super) next_exclusion: Time,
     /// The full windows that the peer is to be told. It is empty once they are sent, and `None` if none were
     /// full at the last check or since.
@@ -133,6 +135,7 @@ impl Session {
             last_ping: 0,
             stalls: BTreeMap::new(),
             last_credit: Time::ZERO,
+            has_new_credit: false,
             next_exclusion: Time::ZERO,
             blocked_notice: None,
             full_replies: BTreeSet::new(),
@@ -265,6 +268,7 @@ impl Session {
     pub(super) fn credit(&mut self, window: RouteHash, bytes: u64, now: Time) {
         self.windows.credit(window, bytes);
         self.last_credit = now;
+        self.has_new_credit = true;
         if let Some(stall) = self.stalls.get_mut(&window) {
             stall.since = now;
         }
@@ -407,16 +411,28 @@ impl Session {
         if self.in_flight == 0 {
             cx.watch_unsent(peer, None);
         }
-        self.report_late_subscribes(peer, self.confirmed_version, cx);
+        for route in self.report_late_subscribes(peer, self.confirmed_version, cx) {
+            let topic = route.filter(|route| route.is(RouteKind::Topic));
+            let route = topic.map(|topic| hash_of(topic.key()));
+            cx.raise(Dir::Up, AckEvent::LateSubscribe { peer, route });
+        }
     }
 
-    /// Reports a gap for each late subscribe that needs `version` or an earlier one.
-    pub(super) fn report_late_subscribes(&mut self, peer: Uuid, version: u64, cx: &mut Cx<'_>) {
+    /// Reports a gap for each late subscribe that needs `version` or an earlier one, and returns their routes.
+    fn report_late_subscribes(
+        &mut self,
+        peer: Uuid,
+        version: u64,
+        cx: &mut Cx<'_>,
+    ) -> Vec<Option<Route>> {
+        let mut routes = Vec::new();
         while let Some(entry) = self.late_subscribes.first_entry().filter(|e| *e.key() <= version) {
-            for route in entry.remove() {
-                MessagesMissed { from: peer, route, is_reunion: false }.notify(cx);
-            }
+            routes.extend(entry.remove());
         }
+        for route in &routes {
+            MessagesMissed { from: peer, route: route.clone(), is_reunion: false }.notify(cx);
+        }
+        routes
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {

@@ -1,7 +1,7 @@
 //! Handles the windows that stay full: tells their peers and the application, and has a peer excluded if
 //! the policy asks for that.
 
-use super::waiting::WaitingMessage;
+use super::target::Stream;
 use super::{CHECK_INTERVAL, Routes, SEND};
 use crate::wire::session::RouteHash;
 use crate::{AppEvent, Cx, Dir, Evidence, MembershipEvent, Time, Trace, Uuid};
@@ -22,14 +22,10 @@ pub(super) struct Stall {
 }
 
 impl Routes {
-    /// Tells the peers that block `message`, so that they return even little credit soon.
-    pub(super) fn note_blocked(&mut self, message: &WaitingMessage, cx: &mut Cx<'_>) {
-        let windows = self.blocking_windows(message);
-        self.note_blocked_windows(&windows, cx);
-    }
-
-    pub(super) fn note_blocked_windows(&mut self, windows: &[(Uuid, RouteHash)], cx: &mut Cx<'_>) {
-        for (peer, window) in windows {
+    /// Tells the peers that block `stream`, so that they return even little credit soon.
+    pub(super) fn note_blocked(&mut self, stream: Stream, cx: &mut Cx<'_>) {
+        let Some(head) = self.waiting.head(stream) else { return };
+        for (peer, window) in &self.blocking_windows(head) {
             if let Some(session) = self.sessions.get_mut(peer)
                 && session.blocked_notice.is_none()
             {

@@ -48,15 +48,17 @@ impl Routes {
     }
 
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
-        if let Some(changes) = self.interest.announce(cx.now) {
+        let peers = self.sessions.len().saturating_sub(1) as u32;
+        if let Some(changes) = self.interest.announce(cx.now, peers) {
             for session in self.sessions.values_mut() {
-                if !changes.removed.is_empty() {
-                    session.scheduler.push(Content::Unsubscribe, changes.removed.clone());
-                }
                 // A subscribe may wait for this version although its entry has expired already.
                 if changes.version == self.interest.newest_entry_version() {
                     let content = Content::Subscribe { version: changes.version };
                     session.scheduler.push(content, changes.added.clone());
+                }
+                // Removals go last, because a subscribe may have relied on a prefix that expires now.
+                if !changes.removed.is_empty() {
+                    session.scheduler.push(Content::Unsubscribe, changes.removed.clone());
                 }
             }
         }

@@ -37,16 +37,20 @@ impl Class {
     }
 
     pub(super) fn has_expired(self, now: Time) -> bool {
-        matches!(self, Self::Call(CallRole::Reply { expires: Some(at) }) if at <= now)
+        matches!(self, Self::Call(CallRole::Reply { expires: Some(at), .. }) if at <= now)
     }
 
     /// Returns the class of a chunk with messages of both classes, or `None` if they cannot share one.
     pub(super) fn merge(self, other: Self) -> Option<Self> {
         match (self, other) {
             (
-                Self::Call(CallRole::Reply { expires: Some(first) }),
-                Self::Call(CallRole::Reply { expires: Some(second) }),
-            ) => Some(Self::Call(CallRole::Reply { expires: Some(first.max(second)) })),
+                Self::Call(CallRole::Reply { expires: Some(first), .. }),
+                Self::Call(CallRole::Reply { expires: Some(second), .. }),
+            ) => Some(Self::Call(CallRole::Reply { expires: Some(first.max(second)), id: None })),
+            (
+                Self::Call(CallRole::Reply { expires: None, .. }),
+                Self::Call(CallRole::Reply { expires: None, .. }),
+            ) => Some(Self::Call(CallRole::Reply { expires: None, id: None })),
             _ => (self == other).then_some(self),
         }
     }

@@ -358,3 +358,70 @@ fn malformed_frame_resets_the_session_and_delivers_nothing() {
         assert_eq!(members.applications[1].delivered, [0; 0]);
     }
 }
+
+#[test]
+fn topic_is_announced_before_the_prefix_that_covered_it_is_withdrawn() {
+    let mut members = Members::new(2);
+    let prefix = Route::new(RouteKind::Prefix, "");
+    members.submit(1, Command::Route(RouteEvent::Subscribe(prefix.clone())));
+    members.run(MOMENT);
+    members.submit(1, Command::Route(RouteEvent::Unsubscribe(prefix)));
+    // The prefix expires in the turn of the subscribe.
+    members.stacks[1].now += Duration::from_secs(1);
+    let subscribe = members.subscribe(1, 1);
+    let mut frames = 0;
+    members.lose = Box::new(move |from, _, _| {
+        frames += usize::from(from == 1);
+        from == 1 && frames > 1
+    });
+    members.run(MOMENT);
+    assert_eq!(members.result(1, subscribe), Some(&OpResult::Sent));
+    members.publish(1, 10);
+    members.run(MOMENT);
+    assert_eq!(members.applications[1].delivered, [10]);
+}
+
+#[test]
+fn credit_of_one_peer_wakes_no_stream_that_waits_for_another() {
+    let mut members = Members::new(3);
+    members.subscribe(2, 0);
+    for number in 1..=300 {
+        members.subscribe(1, number);
+    }
+    members.applications[1].unconsumed = Some(Vec::new());
+    members.run(MOMENT);
+    for number in 1..=300 {
+        members.publish(number, 10_000);
+    }
+    members.run(MOMENT);
+    assert!(members.gauge(PUBLISHER, "blocked_routes") > 250);
+
+    let checks = members.gauge(PUBLISHER, "admission_checks");
+    for _ in 0..20 {
+        members.publish(0, 10_000);
+        members.run(MOMENT);
+    }
+    assert_eq!(members.applications[2].delivered.len(), 20);
+    assert_eq!(members.gauge(PUBLISHER, "admission_checks"), checks);
+
+    members.resume(1);
+    members.run(10 * MOMENT);
+    assert_eq!(members.applications[1].delivered.len(), 300);
+}
+
+#[test]
+fn sustained_announcements_do_not_grow_with_the_group() {
+    for peers in [1, 10, 100] {
+        let mut interest = OwnInterest::default();
+        let mut copies = 0;
+        for ms in 0..10_000 {
+            let now = crate::Time::ZERO + Duration::from_millis(ms);
+            interest.subscribe(ms);
+            if interest.next_change().is_some_and(|at| at <= now) {
+                assert!(interest.announce(now, peers).is_some());
+                copies += peers;
+            }
+        }
+        assert!((10_000..=10_600).contains(&copies), "{copies} copies for {peers} peers");
+    }
+}

@@ -2,6 +2,8 @@
 
 use super::cost_of;
 use super::target::{Stream, Target};
+use super::wait_list::WaitList;
+use super::windows::Windows;
 use crate::wire::envelope::AckRequest;
 use crate::{Cx, OpId, SendRefusal, SendToken, SyncLevel, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -69,8 +71,8 @@ pub(super) struct WaitingMessages {
     operations: BTreeSet<(OpId, Stream)>,
     /// The cost of the accepted messages.
     accepted_bytes: u64,
-    /// The stream after which the next pass over the queues begins, so that none is always last.
-    pub(super) last_admitted: Stream,
+    /// Has the keys of `queues`.
+    pub(super) streams: WaitList,
 }
 
 impl WaitingMessages {
@@ -80,14 +82,23 @@ impl WaitingMessages {
         if message.token.is_none() {
             self.accepted_bytes += message.cost();
         }
-        self.queues.entry(stream).or_default().push_back(message);
+        let queue = self.queues.entry(stream).or_default();
+        if queue.is_empty() {
+            self.streams.insert(stream);
+        }
+        queue.push_back(message);
     }
 
     pub(super) fn remove(&mut self, stream: Stream, index: usize) -> Option<WaitingMessage> {
         let queue = self.queues.get_mut(&stream)?;
         let message = queue.remove(index)?;
-        if queue.is_empty() {
-            self.queues.remove(&stream);
+        if index == 0 {
+            self.streams.remove(stream);
+            if queue.is_empty() {
+                self.queues.remove(&stream);
+            } else {
+                self.streams.insert(stream);
+            }
         }
         if let Some(op) = message.op() {
             self.operations.remove(&(op, stream));
@@ -122,12 +133,12 @@ impl WaitingMessages {
         self.queues.values().filter_map(VecDeque::front)
     }
 
-    /// Returns the streams, starting with the one whose turn it is.
-    pub(super) fn streams_in_turn(&self) -> Vec<Stream> {
-        let mut streams: Vec<Stream> = self.queues.keys().copied().collect();
-        let first = streams.partition_point(|stream| *stream <= self.last_admitted);
-        streams.rotate_left(first);
-        streams
+    /// Wakes the streams that have waited for the `windows` of `peer`, and fit now.
+    pub(super) fn wake_peer(&mut self, peer: Uuid, windows: &Windows) {
+        self.streams.wake_peer(peer, |window, stream| {
+            let head = self.queues.get(&stream).and_then(VecDeque::front);
+            head.is_some_and(|head| windows.fits(window, head.cost()))
+        });
     }
 
     /// Returns the first message of each topic that has an accepted one with a serial number below `serial`.
@@ -163,6 +174,7 @@ impl WaitingMessages {
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        self.streams.check_invariants(self.queues.len(), check);
         let messages = self.queues.values().flatten();
         let accepted = messages.clone().filter(|message| message.token.is_none());
         check.total(

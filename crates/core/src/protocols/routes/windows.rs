@@ -50,13 +50,18 @@ impl Windows {
 
     /// Returns whether `route` may send one message that costs `cost` bytes.
     pub(super) fn fits(&self, route: RouteHash, cost: u64) -> bool {
-        cost <= self.room(route)
-            || self.oversized < MAX_OVERSIZED && !self.routes.contains_key(&route)
+        if cost <= self.room(route) {
+            return true;
+        }
+        // Once too many messages are oversized, further ones may use the first half of the reserve.
+        let half_of_reserve = self.max_credits.saturating_add(self.max_credits / 2);
+        let fits_reserve = cost <= self.max_credits / 8 && self.total + cost <= half_of_reserve;
+        self.is_idle(route) && (self.oversized < MAX_OVERSIZED || fits_reserve)
     }
 
     /// Counts one message that [fits](Windows::fits), or several within the [room](Windows::room).
     pub(super) fn charge(&mut self, route: RouteHash, cost: u64) {
-        let is_oversized = cost > self.room(route);
+        let is_oversized = cost > self.room(route) && self.oversized < MAX_OVERSIZED;
         let window = self.routes.entry(route).or_default();
         window.outstanding += cost;
         window.is_oversized = is_oversized;

@@ -10,6 +10,7 @@ use super::waiting::Carrier;
 use crate::stack::event::Addressed;
 use crate::types::capabilities::is_visible_to;
 use crate::types::incident::Scope;
+use crate::wire::envelope::AckEntry;
 use crate::{Cx, Uuid};
 use alloc::vec::Vec;
 
@@ -44,6 +45,18 @@ impl Rsvp {
         sync.addressees
             .settle(Status::NotSubscribed, |m| !subscribers.contains(&m) && !former.contains(&m));
         sync.begin_incidents(&self.ledger);
+    }
+
+    /// Tells `publisher` that this member may lack messages, which only the publisher can confirm.
+    #[cold]
+    pub(super) fn report_late_subscribe(
+        &mut self,
+        publisher: Uuid,
+        route: Option<u64>,
+        cx: &mut Cx<'_>,
+    ) {
+        self.report(publisher, AckEntry::LateSubscribe { route }, cx);
+        self.flushes.note_failure(cx.group().members());
     }
 
     /// Stops waiting for `peer` in the sends that its previous session has carried.

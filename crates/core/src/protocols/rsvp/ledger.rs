@@ -104,6 +104,12 @@ impl Record {
         is_admitted_since.then_some(installation.time + 1)
     }
 
+    /// Returns whether this is a direct topic with unconfirmed messages that `peer` would be owed as a
+    /// subscriber.
+    fn may_have_skipped(&self, peer: &Peer) -> bool {
+        self.audience.is_some() && self.last_sent_since(peer.joined) > Some(self.consumed)
+    }
+
     /// Returns the cause to report if `peer` leaves now.
     fn cause_of_departure(&self, member: Uuid, peer: &Peer) -> Option<Cause> {
         let last_sent = self.last_sent_to(member, peer)?;
@@ -141,6 +147,8 @@ enum Change {
     Return(Installation),
     /// It lacks a multicast, or a unicast, on an unknown route.
     Loss(Peer, Scope),
+    /// It subscribed to a direct topic before this member knew that.
+    LateSubscribe(Peer),
 }
 
 impl Change {
@@ -170,6 +178,7 @@ impl Change {
             }
             Self::Loss(peer, lost) if lost == scope => unconfirmed(peer).and(Some(Cause::Failed)),
             Self::Loss(..) => None,
+            Self::LateSubscribe(peer) => record.may_have_skipped(&peer).then_some(Cause::Failed),
         }
     }
 }
@@ -376,6 +385,28 @@ impl Ledger {
         self.apply(&[(member, Change::Loss(peer, scope))], position, &BTreeMap::new());
     }
 
+    /// Records that `member` may lack unconfirmed messages of the direct topic `route`, or of any.
+    #[cold]
+    pub(super) fn record_late_subscribe(&mut self, member: Uuid, route: Option<u64>) {
+        let Some(&peer) = self.peers.get(&member) else { return };
+        let Some(route) = route else {
+            let position = self.tick();
+            return self.apply(
+                &[(member, Change::LateSubscribe(peer))],
+                position,
+                &BTreeMap::new(),
+            );
+        };
+        let stream = Stream { route, dest: None };
+        let may_lack = match self.records.get(&stream) {
+            Some(record) => record.may_have_skipped(&peer),
+            None => untracked_record(&self.forgotten, stream).last_sent > 0,
+        };
+        if may_lack {
+            self.record_failure(stream, member);
+        }
+    }
+
     /// Returns the number of the latest view that has reunited this member with `member`, or 0.
     pub(super) fn reunited_in(&self, member: Uuid) -> u64 {
         self.peers.get(&member).map_or(0, |peer| peer.reunited_in)
@@ -504,7 +535,7 @@ impl Ledger {
                 }
                 // This member cannot know whether the other side has sent anything.
                 Change::Separation(_) | Change::Return(_) => Some(Cause::Separated),
-                Change::Loss(..) => None,
+                Change::Loss(..) | Change::LateSubscribe(_) => None,
             };
             let scope = Scope::Flushes;
             incidents.extend(cause.map(|cause| Incident { scope, cause, member, position }));

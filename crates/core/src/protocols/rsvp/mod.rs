@@ -239,6 +239,9 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Ack(AckEvent::MissedDirect)) => {
                 self.flushes.note_failure(cx.group().members())
             }
+            (Dir::Up, &Event::Ack(AckEvent::LateSubscribe { peer, route })) => {
+                self.report_late_subscribe(peer, route, cx);
+            }
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
             }

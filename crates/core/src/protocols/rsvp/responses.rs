@@ -122,7 +122,9 @@ impl Rsvp {
                 // It must not overtake the acknowledgement.
                 AckEntry::Results { result: AckResult::Missed, .. } => is_ordered = true,
                 AckEntry::Results { .. } => cx.mark_if(Mark::AckFollowsFailure, || is_ordered),
-                AckEntry::Failure { .. } | AckEntry::Loss { .. } => {
+                AckEntry::Failure { .. }
+                | AckEntry::Loss { .. }
+                | AckEntry::LateSubscribe { .. } => {
                     self.responses.failure_reported_to.insert(to);
                     is_ordered = true;
                 }

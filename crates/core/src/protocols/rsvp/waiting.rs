@@ -226,6 +226,10 @@ impl Rsvp {
                 let scope = if multicast { Scope::Multicasts } else { Scope::Unicasts };
                 self.ledger.record_loss(by, scope);
             }
+            AckEntry::LateSubscribe { route } => {
+                self.counters.failures_reported += 1;
+                self.ledger.record_late_subscribe(by, route);
+            }
         }
     }
 

@@ -27,9 +27,9 @@ use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::session::RouteHash;
 use crate::wire::{Body, Flags, Hints, ProtId};
 use crate::{
-    AnyValue, AppEvent, Command, Consumed, Cx, Disposition, Message, MessageBatch, MessageList,
-    Notice, PeerChange, Pool, Receipt, ServiceRequest, Time, Uuid, VecMap, ViewChange, ViewId,
-    wire,
+    AnyValue, AppEvent, Command, Consumed, Cx, Dir, Disposition, Message, MessageBatch,
+    MessageList, Notice, PeerChange, Pool, Receipt, RouteEvent, ServiceRequest, Time, Uuid, VecMap,
+    ViewChange, ViewId, wire,
 };
 use alloc::format;
 use alloc::string::String;
@@ -54,6 +54,9 @@ pub(crate) struct RpcServer {
     seen_direct: RequestDeduplicator,
     counters: Counters,
 }
+
+/// Takes the place of a method's hash in the route of the responses that refuse a request.
+const REFUSALS: u64 = 0;
 
 /// What the application has declared with [`Serve`](super::Serve).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -247,7 +250,9 @@ impl RpcServer {
     /// Handles the cancellation of the RPC `id` by its caller.
     #[cold]
     pub(super) fn cancel(&mut self, from: Uuid, id: i64, cx: &mut Cx<'_>) {
-        let Some(request) = self.cancellable.remove(&(from, id)) else { return };
+        let Some(request) = self.cancellable.remove(&(from, id)) else {
+            return cx.raise(Dir::Down, RouteEvent::CancelReply { caller: from, id });
+        };
         let Some(running) = self.running.get_mut(&request) else { return };
         running.is_cancelled = true;
         running.abandoned_after = None;
@@ -507,7 +512,10 @@ impl Caller {
         // The response need not overtake anything, because it has a route of its own.
         if super::is_direct(cx.local(), member, flags - Flags::OOB - Flags::NO_FC) {
             m.flags -= Flags::OOB;
-            super::make_direct(&mut m, method, CallRole::Reply { expires: until });
+            // A refusal must not wait for the replies that may have caused it.
+            let is_refusal = answer == CallAnswer::Failed(Failure::Overloaded);
+            let method = if is_refusal { REFUSALS } else { method };
+            super::make_direct(&mut m, method, CallRole::Reply { expires: until, id: Some(id) });
         }
         cx.send_down(m);
         None

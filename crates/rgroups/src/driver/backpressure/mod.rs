@@ -34,6 +34,9 @@ use std::time::Duration;
 
 /// The shortest interval between two checks, and the time after which an operation counts as blocked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The least interval for each [`Wait`] that the last check has found. A check visits them all, so this bounds
+/// its share of the driver's time.
+const INTERVAL_PER_WAIT: Duration = Duration::from_micros(100);
 /// While nothing changes, the interval grows up to this.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a cycle must last, with the reserve used up, before a send fails.
@@ -60,6 +63,8 @@ pub(super) struct Backpressure {
     reports: Reports,
     graph: WaitGraph,
     last_check: Time,
+    /// The least time from the last check to the next.
+    min_interval: Duration,
     /// When the operations or the graph last changed.
     last_change: Time,
     /// The earliest time at which an operation at the gate expires or is to be reported.
@@ -84,6 +89,7 @@ impl Backpressure {
             reports: Reports::default(),
             graph: WaitGraph::default(),
             last_check: Time::ZERO,
+            min_interval: CHECK_INTERVAL,
             last_change: Time::ZERO,
             next_gate_event: None,
             reserve_size: 0,
@@ -111,7 +117,7 @@ impl Backpressure {
     #[inline]
     fn next_check(&self) -> Time {
         let quiet_for = self.last_check.since(self.last_change);
-        self.last_check + (quiet_for / 2).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL)
+        self.last_check + (quiet_for / 2).clamp(self.min_interval, MAX_CHECK_INTERVAL)
     }
 
     /// Returns the time at which the driver must wake for [`Backpressure::check`].
@@ -258,6 +264,9 @@ impl Backpressure {
             shared.commands.with_gate(|gate| self.check_gate(now, node, gate, &mut waits));
         let inboxes = if waits.is_empty() { Vec::new() } else { shared.routes.holding_credit() };
         self.update_blocked_gauge(&waits);
+        let count: usize = waits.values().map(BTreeMap::len).sum();
+        self.min_interval =
+            (INTERVAL_PER_WAIT * count as u32).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
 
         let LocalWaits { mut status, readers } = LocalWaits::new(node, &inboxes, &waits);
         let previous = self.graph.0.remove(&shared.local.0).unwrap_or_default();

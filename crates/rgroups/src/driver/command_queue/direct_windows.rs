@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// The most that a window admits before the driver has looked at its route again, in bytes.
 const MAX_WINDOW: u64 = 512_000;
+/// The number of routes beyond which even low windows are forgotten.
+const MAX_ROUTES: usize = 8_192;
 
 #[derive(Debug, Default)]
 struct Window {
@@ -19,6 +21,17 @@ struct Window {
     /// The admitted bytes that are still in the command queue.
     queued: u64,
     limited_by: Option<Uuid>,
+    /// The [epoch](DirectWindows::epoch) of the last update.
+    epoch: u64,
+}
+
+/// Why a window has not admitted a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refusal {
+    /// The member that limits the window, if one is known.
+    pub(super) limited_by: Option<Uuid>,
+    /// Whether the window stays closed until the driver has updated it.
+    pub(super) is_outdated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -28,8 +41,11 @@ pub(crate) struct DirectWindows {
     idle_size: u64,
     /// The bytes that ROUTES may hold although their send has returned.
     max_backlog: u64,
-    /// Whether it holds more, so that every send must ask it.
-    is_backlogged: bool,
+    /// The bytes that it holds.
+    backlog: u64,
+    /// How often the backlog has grown beyond its limit. While it is there, a window admits messages only if
+    /// it was updated in this epoch. That stops the blocked routes, and no others.
+    epoch: u64,
 }
 
 impl DirectWindows {
@@ -39,7 +55,7 @@ impl DirectWindows {
     }
 
     /// Takes `cost` bytes from a window. If `may_exceed` is set, a window that is not low admits a message of
-    /// any size. The error has the member that limits the window, if one is known.
+    /// any size.
     #[inline]
     pub(super) fn admit(
         &mut self,
@@ -47,16 +63,30 @@ impl DirectWindows {
         dest: Dest,
         cost: u64,
         may_exceed: bool,
-    ) -> Result<(), Option<Uuid>> {
-        let Self { idle_size, is_backlogged, .. } = *self;
+    ) -> Result<(), Refusal> {
+        let Self { idle_size, epoch, .. } = *self;
+        let is_backlogged = self.is_backlogged();
         self.with_window(route, dest, |window| {
+            if is_backlogged && window.epoch != epoch {
+                window.available = 0;
+                window.epoch = epoch;
+                return Err(Refusal { limited_by: window.limited_by, is_outdated: true });
+            }
             let fits = cost <= window.available || may_exceed && window.available >= idle_size;
-            if is_backlogged || !fits {
-                return Err(window.limited_by);
+            if !fits {
+                return Err(Refusal { limited_by: window.limited_by, is_outdated: false });
             }
             window.charge(cost);
             Ok(())
         })
+    }
+
+    fn is_backlogged(&self) -> bool {
+        self.backlog > self.max_backlog
+    }
+
+    pub(crate) fn contains(&self, route: &Route, dest: Dest) -> bool {
+        self.windows.get(route).is_some_and(|windows| windows.contains_key(&dest))
     }
 
     /// Counts a message, whether or not it fits.
@@ -89,8 +119,9 @@ impl DirectWindows {
     /// Sets a window from its capacity in the stack. Returns whether it is *low*: smaller than that of an
     /// idle route.
     pub(crate) fn update(&mut self, route: &Route, dest: Dest, capacity: DirectCapacity) -> bool {
-        let idle_size = self.idle_size;
+        let Self { idle_size, epoch, .. } = *self;
         self.with_window(route, dest, |window| {
+            window.epoch = epoch;
             window.available = capacity.bytes.min(MAX_WINDOW).saturating_sub(window.queued);
             window.limited_by = capacity.limited_by;
             window.available < idle_size
@@ -98,13 +129,21 @@ impl DirectWindows {
     }
 
     pub(crate) fn set_backlog(&mut self, bytes: u64) {
-        self.is_backlogged = bytes > self.max_backlog;
+        if bytes > self.max_backlog.max(self.backlog) {
+            self.epoch += 1;
+        }
+        self.backlog = bytes;
     }
 
-    /// Forgets the windows that are neither in use nor low.
+    /// Forgets the windows that behave like that of an idle route, or all unused ones if there are too many.
     pub(crate) fn forget_idle(&mut self) {
+        let has_too_many = self.windows.len() > MAX_ROUTES;
+        let is_backlogged = self.is_backlogged();
         self.windows.retain(|_, windows| {
-            windows.retain(|_, window| window.queued > 0 || window.available < self.idle_size);
+            windows.retain(|_, window| {
+                let differs = is_backlogged || window.available < self.idle_size;
+                window.queued > 0 || differs && !has_too_many
+            });
             !windows.is_empty()
         });
     }

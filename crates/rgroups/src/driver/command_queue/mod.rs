@@ -325,10 +325,17 @@ impl CommandQueue {
         } else if state.gate.holds_direct(route, dest) {
             Err(state.gate.blockers(route, dest, cost).first().copied())
         } else {
-            state.direct_windows.admit(route, dest, cost, effort == Effort::Try)
+            let admitted = state.direct_windows.admit(route, dest, cost, effort == Effort::Try);
+            if admitted.is_err_and(|refusal| refusal.is_outdated) {
+                state.requests.push_back(Request::UpdateWindow(route.clone(), dest));
+            }
+            admitted.map_err(|refusal| refusal.limited_by)
         };
         if fits.is_err() {
             if !state.gate.take_from_reserve(dest, cost, effort) {
+                if let Some(Request::UpdateWindow(..)) = state.requests.back() {
+                    self.notify(state, Caller::OnlyQueues);
+                }
                 return fits;
             }
             state.direct_windows.exceed(route, dest, cost);

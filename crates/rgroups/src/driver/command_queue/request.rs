@@ -67,6 +67,8 @@ pub(crate) enum Request {
     },
     /// An operation has started or stopped waiting at the gate.
     GateChanged,
+    /// Updates the window of a direct route.
+    UpdateWindow(Route, Dest),
     /// Sends the probe of a route window.
     Probe(Dest, RouteOffset),
     /// Reports messages that the application has consumed.

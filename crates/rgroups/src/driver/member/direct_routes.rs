@@ -1,21 +1,30 @@
 //! Keeps the [windows](crate::driver::command_queue::DirectWindows) of direct routes up to date.
 
 use crate::driver::command_queue::{CommandQueue, Dest};
-use rgroups_core::Query;
 use rgroups_core::node::Node;
 use rgroups_core::wire::route::{Route, RouteFrame};
+use rgroups_core::{Query, Time};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Up to this many low windows are published in every turn in which credit has arrived.
+const FEW_ROUTES: usize = 8;
+/// The time that each further one adds to the interval between two such updates. It bounds their share of
+/// the driver's time, however many routes are blocked.
+const INTERVAL_PER_ROUTE: Duration = Duration::from_micros(100);
 
 /// The direct routes whose window must be published again.
 #[derive(Debug, Default)]
 pub(super) struct DirectRoutes {
-    /// The routes that have sent in this turn.
+    /// The routes that were used in this turn.
     used: BTreeSet<(Route, Dest)>,
-    /// The routes whose window is low. They are published whenever credit has arrived.
+    /// The routes whose window is low. They are published after credit has arrived.
     low: BTreeSet<(Route, Dest)>,
     /// The value of [`Node::grants_received`] when they last were.
     grants: u64,
-    /// Whether ROUTES held accepted messages then.
+    /// The earliest time at which they are published again.
+    next_update: Time,
+    /// Whether ROUTES held accepted messages at the last update.
     has_backlog: bool,
 }
 
@@ -23,19 +32,30 @@ impl DirectRoutes {
     /// Records that `payload`, which is a route frame, is passed to the stack.
     pub(super) fn note_sent(&mut self, payload: &[u8], dest: Dest) {
         if let Some(frame) = RouteFrame::read(payload) {
-            self.used.insert((frame.route.to_vec().into(), dest));
+            self.note_used(frame.route.to_vec().into(), dest);
         }
     }
 
+    pub(super) fn note_used(&mut self, route: Route, dest: Dest) {
+        self.used.insert((route, dest));
+    }
+
+    /// Returns when the low windows are due, if any may have grown.
     #[inline]
-    pub(super) fn publish(&mut self, node: &Node, commands: &CommandQueue) {
-        let may_have_room =
-            (!self.low.is_empty() || self.has_backlog) && self.grants != node.grants_received();
-        if may_have_room {
+    pub(super) fn deadline(&self, node: &Node) -> Option<Time> {
+        let awaits_credit = !self.low.is_empty() || self.has_backlog;
+        (awaits_credit && self.grants != node.grants_received()).then_some(self.next_update)
+    }
+
+    #[inline]
+    pub(super) fn publish(&mut self, now: Time, node: &Node, commands: &CommandQueue) {
+        if self.deadline(node).is_some_and(|at| at <= now) {
             self.grants = node.grants_received();
             self.used.append(&mut self.low);
-        }
-        if may_have_room || !self.used.is_empty() {
+            self.publish_used(node, commands);
+            let further_routes = self.low.len().saturating_sub(FEW_ROUTES) as u32;
+            self.next_update = now + INTERVAL_PER_ROUTE * further_routes;
+        } else if !self.used.is_empty() {
             self.publish_used(node, commands);
         }
     }
@@ -57,6 +77,14 @@ impl DirectRoutes {
                     self.low.insert((route, dest));
                 }
             }
+        });
+    }
+
+    /// Forgets the windows that are no longer needed.
+    pub(super) fn forget_idle(&mut self, commands: &CommandQueue) {
+        commands.with_direct_windows(|windows| {
+            windows.forget_idle();
+            self.low.retain(|(route, dest)| windows.contains(route, *dest));
         });
     }
 }

@@ -14,7 +14,7 @@ mod stuck_readers;
 use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
-use super::command_queue::{DirectWindows, Request};
+use super::command_queue::Request;
 use super::pending::{Open, Pending};
 use super::providers::Providers;
 use super::report;
@@ -38,7 +38,7 @@ use rgroups_core::node::{WindowUpdate, send_cost};
 use rgroups_core::protocols::admission::LONGEST_LINGER;
 use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
-use rgroups_core::protocols::routes::MessagesMissed;
+use rgroups_core::protocols::routes::{CostlyFanOut, MessagesMissed};
 use rgroups_core::services::rpc::Draining;
 use rgroups_core::stack::app::Backlog;
 use rgroups_core::types::send;
@@ -309,12 +309,15 @@ impl Member {
         if self.shared.routes.may_hold_credit() {
             waits = Some(waits.map_or(self.next_check, |at| at.min(self.next_check)));
         }
-        Some(
-            [self.node.poll_deadline(), self.net.challenge_deadline(), sockets, phase_ends, waits]
-                .into_iter()
-                .flatten()
-                .min(),
-        )
+        let deadlines = [
+            self.node.poll_deadline(),
+            self.net.challenge_deadline(),
+            self.direct_routes.deadline(&self.node),
+            sockets,
+            phase_ends,
+            waits,
+        ];
+        Some(deadlines.into_iter().flatten().min())
     }
 
     /// Looks for readers that have stopped reading, and repeats what may have been lost.
@@ -323,7 +326,7 @@ impl Member {
         self.next_check = now + CHECK_INTERVAL;
         self.check_readers(now);
         self.shared.commands.with_gate(|gate| gate.windows.repeat_probes());
-        self.shared.commands.with_direct_windows(DirectWindows::forget_idle);
+        self.direct_routes.forget_idle(&self.shared.commands);
         self.backpressure.repeat_status(now, &mut self.node);
     }
 
@@ -429,7 +432,7 @@ impl Member {
         if self.names_missing {
             self.publish_names();
         }
-        self.publish();
+        self.publish(now);
         self.complete_join();
         if is_check_due || self.node.stack().foreign_traffic().last_recorded == now {
             self.log_foreign_traffic(now);
@@ -508,6 +511,7 @@ impl Member {
                 command
             }
             Request::GateChanged => return self.backpressure.note_change(now),
+            Request::UpdateWindow(route, dest) => return self.direct_routes.note_used(route, dest),
             Request::Probe(dest, probe) => {
                 self.note_routes(now);
                 return self.sends.push(self.backpressure.probe(now, dest, probe));
@@ -613,6 +617,11 @@ impl Member {
                 Gap::MemberLost { member: Address(*from) }
             };
             self.report_gap(route.as_ref(), &gap);
+        } else if let Some(CostlyFanOut { route, subscribers }) = notice.body.get() {
+            log!(warn, self.shared, code = "RG0456";
+                "{route} is busy, and is sent to each of its {subscribers} subscribers; as a \
+                 broadcast topic, it would need one IP multicast"
+            );
         } else if let Some(suspicion) = notice.body.get() {
             self.reporter.record_evidence(now, suspicion);
         } else if let Some(request) = notice.body.get() {
@@ -875,14 +884,14 @@ impl Member {
     }
 
     /// Publishes the send windows to the channel's handles.
-    fn publish(&mut self) {
+    fn publish(&mut self, now: Time) {
         if self.grants_published.take_if(|count| *count != self.node.grants_received()).is_some() {
             self.dirty_queues.push(QueueId::Multicast);
         }
         if !self.dirty_queues.is_empty() || self.pending.has_completed() {
             self.publish_windows();
         }
-        self.direct_routes.publish(&self.node, &self.shared.commands);
+        self.direct_routes.publish(now, &self.node, &self.shared.commands);
         if !self.has_waiting_sends() && std::mem::take(&mut self.is_blocked) {
             *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
@@ -1011,7 +1020,7 @@ fn may_multicast(request: &Request) -> bool {
         Request::Messages(MessageBatch::Run(run), _) if run.is_direct => false,
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
         Request::Operation { waiter, .. } => waiter.direct_route.is_none(),
-        Request::Consumed(_) | Request::GateChanged => false,
+        Request::Consumed(_) | Request::GateChanged | Request::UpdateWindow(..) => false,
         // An RPC response is a unicast.
         Request::Command(Command::Operation(o)) => {
             o.service != rgroups_core::services::rpc::SERVICE

@@ -39,7 +39,7 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    fn start(self) -> Time {
+    pub(super) fn start(self) -> Time {
         Time(self.at.0.saturating_sub(self.timeout.as_nanos().try_into().unwrap_or(u64::MAX)))
     }
 

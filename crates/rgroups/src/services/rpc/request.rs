@@ -15,7 +15,7 @@ use tracing::Instrument;
 use super::Caller;
 use super::dispatcher::Dispatcher;
 use super::queue::Deadline;
-use super::scheduler::{Demand, Refusal, Slots};
+use super::scheduler::{Demand, Refusal, ReplyControl, Slots};
 use super::service::{Handler, error};
 use crate::driver::command_queue::{self, Request};
 use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued, Uncharged};
@@ -99,11 +99,15 @@ impl Incoming {
         let after = if in_order && !self.oob { Some(self.from.0) } else { None };
         match self.urgency {
             Urgency::Awaited(deadline) => {
-                let reply_to = Some(self.from.0);
-                Demand { method, after, reply_to, refusable: self.request, deadline }
+                let reply = ReplyControl::WaitAtGate(self.from.0);
+                Demand { method, after, reply, refusable: self.request, deadline }
             }
-            Urgency::OneWay | Urgency::Ordered(_) => {
-                Demand { method, after, reply_to: None, refusable: None, deadline: None }
+            Urgency::Ordered(_) => {
+                let reply = ReplyControl::KeepSlots(self.from.0);
+                Demand { method, after, reply, refusable: None, deadline: None }
+            }
+            Urgency::OneWay => {
+                Demand { method, after, reply: ReplyControl::None, refusable: None, deadline: None }
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A request needs a slot of its method. If requests run in order, it first needs the only slot of its
 //! caller. Both kinds of slot have a [`Queue`] with admission control. While too many replies of the method
-//! to the caller are unsent, a request must also pass a [`ReplyGate`].
+//! to the caller are unsent, a request must also pass a [`ReplyGate`]. Later requests would overtake it there, so
+//! a totally ordered one starts anyway, and keeps its slots until those replies have left.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,12 +19,20 @@ pub(super) struct Demand {
     pub(super) method: usize,
     /// The caller, if the request must follow its earlier ones.
     pub(super) after: Option<Uuid>,
-    /// The caller, if the request waits while its earlier replies are unsent.
-    pub(super) reply_to: Option<Uuid>,
+    pub(super) reply: ReplyControl,
     /// The stack's id of the request, unless it must run once it has arrived.
     pub(super) refusable: Option<u64>,
     /// Set only if the request is refusable.
     pub(super) deadline: Option<Deadline>,
+}
+
+/// What a request does while too many replies of its method to this caller are unsent.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ReplyControl {
+    /// It has no reply.
+    None,
+    WaitAtGate(Uuid),
+    KeepSlots(Uuid),
 }
 
 /// The slots of a running request, and when it took them.
@@ -33,6 +42,7 @@ pub(super) struct Slots {
     caller: Option<(Uuid, Time)>,
     /// The gate that the request has passed.
     gate: Option<GateKey>,
+    reply: ReplyControl,
 }
 
 /// A caller, and the index of a method.
@@ -83,6 +93,8 @@ pub(super) struct Scheduler<T> {
     /// remained the last time, so the cost per caller is constant.
     max_callers: usize,
     gates: BTreeMap<GateKey, ReplyGate>,
+    /// The slots of the ended requests that [keep them](ReplyControl::KeepSlots).
+    kept_slots: BTreeMap<GateKey, Vec<Slots>>,
     waiting: BTreeMap<Ticket, Waiting<T>>,
     /// The tickets of the refusable requests in `waiting`.
     refusable: BTreeMap<u64, Ticket>,
@@ -99,6 +111,7 @@ impl<T> Default for Scheduler<T> {
             callers: BTreeMap::new(),
             max_callers: 0,
             gates: BTreeMap::new(),
+            kept_slots: BTreeMap::new(),
             waiting: BTreeMap::new(),
             refusable: BTreeMap::new(),
             last_ticket: 0,
@@ -130,7 +143,8 @@ impl<T> Scheduler<T> {
         }
         let is_free = demand.after.is_none() && self.gate_of(&demand).is_none();
         if is_free && self.methods[demand.method].try_start(now) {
-            let slots = Slots { method: (demand.method, now), caller: None, gate: None };
+            let Demand { method, reply, .. } = demand;
+            let slots = Slots { method: (method, now), caller: None, gate: None, reply };
             return self.decisions.push_back((request, Decision::Start(slots)));
         }
         self.last_ticket += 1;
@@ -155,6 +169,11 @@ impl<T> Scheduler<T> {
     /// Frees the slots of a request that has ended.
     pub(super) fn finish(&mut self, slots: Slots, now: Time) {
         let (method, started) = slots.method;
+        if let ReplyControl::KeepSlots(caller) = slots.reply
+            && self.gates.get(&(caller, method)).is_some_and(ReplyGate::is_closed)
+        {
+            return self.kept_slots.entry((caller, method)).or_default().push(slots);
+        }
         self.methods[method].finish(Some(started), now, &mut self.verdicts);
         if let Some((caller, started)) = slots.caller {
             self.free_caller(caller, Some(started), now);
@@ -175,12 +194,16 @@ impl<T> Scheduler<T> {
     ) {
         self.gates.entry((caller, method)).or_default();
         self.update_gate((caller, method), now, |gate| gate.set_full(is_full));
+        for slots in self.kept_slots.remove(&(caller, method)).unwrap_or_default() {
+            self.finish(slots, now);
+        }
         self.apply_verdicts(now);
     }
 
     /// Returns the gate that a request must pass, if there is one.
     fn gate_of(&self, demand: &Demand) -> Option<GateKey> {
-        Some((demand.reply_to?, demand.method)).filter(|key| self.gates.contains_key(key))
+        let ReplyControl::WaitAtGate(caller) = demand.reply else { return None };
+        Some((caller, demand.method)).filter(|key| self.gates.contains_key(key))
     }
 
     fn update_gate(&mut self, key: GateKey, now: Time, change: impl FnOnce(&mut ReplyGate)) {
@@ -195,20 +218,26 @@ impl<T> Scheduler<T> {
     /// Refuses the request with this id, if it is waiting.
     pub(super) fn abandon(&mut self, id: u64, now: Time) {
         if let Some(ticket) = self.refusable.get(&id).copied() {
-            if let Some(queue) = self.queue_of(ticket) {
-                queue.note_cancellation(ticket, now);
-            }
+            self.note_cancellation(ticket, now);
             self.refuse(ticket, Refusal::Abandoned, now);
             self.apply_verdicts(now);
         }
     }
 
-    fn queue_of(&mut self, ticket: Ticket) -> Option<&mut Queue> {
-        let waiting = self.waiting.get(&ticket)?;
+    fn note_cancellation(&mut self, ticket: Ticket, now: Time) {
+        let Some(waiting) = self.waiting.get(&ticket) else { return };
         match waiting.stage {
-            Stage::Caller(caller) => self.callers.get_mut(&caller),
-            Stage::Method(_) => Some(&mut self.methods[waiting.demand.method]),
-            Stage::Gate(..) => None,
+            Stage::Caller(caller) => {
+                if let Some(queue) = self.callers.get_mut(&caller) {
+                    queue.note_cancellation(ticket, now);
+                }
+            }
+            Stage::Method(_) => self.methods[waiting.demand.method].note_cancellation(ticket, now),
+            Stage::Gate(key, _) => {
+                if let Some(gate) = self.gates.get_mut(&key) {
+                    gate.note_cancellation(ticket, now);
+                }
+            }
         }
     }
 
@@ -280,7 +309,7 @@ impl<T> Scheduler<T> {
         let ahead = self.waiting.get(&ticket).filter(|waiting| waiting.gate.is_none());
         let gate_ahead = ahead.and_then(|waiting| self.gate_of(&waiting.demand));
         let Some(waiting) = self.waiting.get_mut(&ticket) else { return };
-        let Demand { method, deadline, .. } = waiting.demand;
+        let Demand { method, deadline, reply, .. } = waiting.demand;
         match waiting.stage {
             Stage::Caller(caller) => {
                 waiting.stage = Stage::Method(Some((caller, now)));
@@ -299,7 +328,7 @@ impl<T> Scheduler<T> {
                     return self.update_gate(key, now, |gate| gate.push(ticket, deadline));
                 }
                 let Some(Waiting { request, gate, .. }) = self.take(ticket) else { return };
-                let slots = Slots { method: (method, now), caller, gate };
+                let slots = Slots { method: (method, now), caller, gate, reply };
                 self.decisions.push_back((request, Decision::Start(slots)));
             }
         }
@@ -316,7 +345,7 @@ mod tests {
 
     fn demand(after: Option<Uuid>, timeout: Duration) -> Demand {
         let deadline = Some(Deadline { at: Time::ZERO + timeout, timeout });
-        Demand { method: 0, after, reply_to: None, refusable: None, deadline }
+        Demand { method: 0, after, reply: ReplyControl::None, refusable: None, deadline }
     }
 
     /// Submits a burst to a method with one slot. Returns when each request started or was refused.

@@ -2,6 +2,7 @@
 
 use super::{routes_metric, value};
 use crate::simulated::{begin, join, ms, secs, simulate, size, until};
+use crate::warnings;
 use bytes::Bytes;
 use rgroups::codec::Raw;
 use rgroups::testing::{Host, TestNet};
@@ -302,4 +303,151 @@ fn topic_lists_the_members_that_subscribe() {
         sleep(secs(3)).await;
         assert_eq!(room.subscribers().await, [a.address()]);
     });
+}
+
+#[test]
+fn stuck_topics_with_larger_messages_leave_room_for_another() {
+    const LEN: usize = 30_000;
+    on_both_transports(async |_, _, [a, b, _c]| {
+        let mut stuck = Vec::new();
+        for number in 0..25 {
+            let name = format!("room/{number}");
+            stuck.push(subscribe(&b, &name).await);
+            while timeout(ms(100), topic(&a, &name).publish(&filled(LEN))).await.is_ok() {}
+        }
+        let received = count_bytes(&b, "healthy").await;
+        for _ in 0..100 {
+            timeout(ms(100), topic(&a, "healthy").publish(&filled(LEN))).await.unwrap().unwrap();
+        }
+        until(|| received.load(Relaxed) == 100 * LEN).await;
+    });
+}
+
+#[test]
+fn busy_topic_does_not_starve_a_large_message_under_the_same_prefix() {
+    on_both_transports(async |_, _, [a, b, _c]| {
+        let mut rooms = b.subscribe_prefix::<Bytes>("room/").await.with_codec::<Raw>();
+        tokio::spawn(async move {
+            while rooms.next().await.is_some() {
+                sleep(ms(10)).await;
+            }
+        });
+        let busy = topic(&a, "room/busy");
+        tokio::spawn(async move { while busy.publish(&filled(10_000)).await.is_ok() {} });
+        sleep(secs(1)).await;
+        for len in [100_000, 3_000_000] {
+            let outcome = topic(&a, "room/large").publish_and_wait(&filled(len)).await.unwrap();
+            assert_eq!(outcome.acknowledged, [b.address()]);
+        }
+    });
+}
+
+#[test]
+fn backlog_of_a_stuck_prefix_does_not_close_the_windows_of_other_topics() {
+    on_both_transports(async |_, _, [a, b, c]| {
+        let _stuck = b.subscribe_prefix::<()>("room/").await;
+        let received = count_bytes(&c, "healthy").await;
+        let mut accepted = 0;
+        for number in (0..600).cycle().take(1_800) {
+            let room = topic(&a, &format!("room/{number}"));
+            accepted += usize::from(room.try_publish(&filled(10_000)).is_ok());
+            sleep(ms(1)).await;
+        }
+        // The window has 3 MB, and the sender holds up to `max_credits`, which is 4 MB.
+        assert!(accepted <= 701, "{accepted} messages were accepted");
+
+        let healthy = topic(&a, "healthy");
+        // The first attempt makes the driver look at the topic.
+        assert!(healthy.try_publish(&filled(0)).is_err());
+        for _ in 0..10 {
+            sleep(ms(700)).await;
+            healthy.try_publish(&filled(1)).unwrap();
+        }
+        until(|| received.load(Relaxed) == 10).await;
+    });
+}
+
+#[test]
+fn busy_topic_that_most_members_read_is_reported_if_the_transport_has_multicast() {
+    warnings::start_recording();
+    let cases = [
+        ("copies over TCP", Config::tcp([]), 4),
+        ("few copies", Config::udp(), 3),
+        ("many copies", Config::udp(), 4),
+    ];
+    for (name, preset, subscribers) in cases {
+        simulate(async |net| {
+            let publisher = join(net.host(name).builder_with(preset.clone())).await;
+            for number in 0..subscribers {
+                let host = net.host(&format!("subscriber {number}"));
+                count_bytes(&join(host.builder_with(preset.clone())).await, "prices").await;
+            }
+            let prices = topic(&publisher, "prices");
+            for _ in 0..300 {
+                prices.publish(&filled(100_000)).await.unwrap();
+            }
+            if name == "many copies" {
+                let warning = warnings::repeated(name, "RG0456").await;
+                assert!(warning.contains(r#"topic "prices""#), "{warning}");
+            }
+        });
+    }
+    assert_eq!(warnings::all("many copies", "RG0456").len(), 1);
+    assert_eq!(warnings::find("few copies", "RG0456"), None);
+    assert_eq!(warnings::find("copies over TCP", "RG0456"), None);
+}
+
+#[test]
+fn close_that_gives_up_on_messages_causes_a_gap() {
+    for leaver in [0, 2] {
+        on_both_transports(async |net, hosts, channels| {
+            let (publisher, subscriber) = (&channels[leaver], &channels[1]);
+            let mut subscription = subscribe(subscriber, "orders").await;
+            net.partition([&hosts[leaver]], [&hosts[1]]);
+            topic(publisher, "orders").publish(&filled(1)).await.unwrap();
+            let heal = async {
+                sleep(ms(2_500)).await;
+                net.heal();
+            };
+            let (closed, ()) = tokio::join!(publisher.clone().close(), heal);
+            assert!(closed.is_err());
+            let mut item = value(timeout(secs(60), subscription.next()).await.unwrap());
+            if item.is_ok() {
+                item = value(timeout(secs(60), subscription.next()).await.unwrap());
+            }
+            assert_eq!(item, Err(Gap::MemberLost { member: publisher.address() }));
+        });
+    }
+}
+
+#[test]
+fn messages_that_a_late_subscribe_has_missed_are_not_confirmed() {
+    for is_prefix in [false, true] {
+        on_both_transports(async |net, hosts, [a, b, _c]| {
+            let (orders, idle) = (topic(&a, "shop/orders"), topic(&a, "shop/idle"));
+            let other = topic(&a, "other");
+            net.partition([&hosts[0]], [&hosts[1]]);
+            let mut subscription = match is_prefix {
+                true => b.subscribe_prefix("shop/").await.with_codec(),
+                false => subscribe(&b, "shop/orders").await,
+            };
+            tokio::spawn(async move { while subscription.next().await.is_some() {} });
+            count_bytes(&b, "shop/idle").await;
+            orders.publish(&filled(1)).await.unwrap();
+            other.publish(&filled(1)).await.unwrap();
+            sleep(ms(500)).await;
+            net.heal();
+            while orders.subscribers().await.is_empty() {
+                sleep(ms(1)).await;
+            }
+
+            let outcome = orders.publish_and_wait(&filled(2)).await.unwrap();
+            assert_eq!(outcome.failed_earlier, [b.address()]);
+            assert!(orders.publish_and_wait(&filled(3)).await.unwrap().is_success());
+            assert!(idle.publish_and_wait(&filled(1)).await.unwrap().is_success());
+            assert!(is_prefix || other.publish_and_wait(&filled(2)).await.unwrap().is_success());
+            assert_eq!(a.flush(Some(secs(5))).await.unwrap().failed, [b.address()]);
+            assert!(a.flush(Some(secs(5))).await.unwrap().is_success());
+        });
+    }
 }

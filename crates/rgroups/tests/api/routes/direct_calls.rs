@@ -2,11 +2,11 @@
 
 use super::direct::on_both_transports_with;
 use super::routes_metric;
-use crate::simulated::{begin, ms, secs};
+use crate::simulated::{begin, join, ms, secs, simulate};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Wait};
-use rgroups::{Channel, ChannelBuilder};
+use rgroups::{Channel, ChannelBuilder, Config};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::time::{sleep, timeout};
@@ -159,4 +159,101 @@ fn shutdown_refuses_a_request_that_a_later_one_has_overtaken() {
             assert_eq!(result, Err(CallError::Rpc(RpcError::ShuttingDown(server))));
         },
     );
+}
+
+#[test]
+fn replies_to_totally_ordered_calls_are_bounded_and_keep_the_calls_in_order() {
+    const LEN: usize = 200_000;
+    const NUMBERED: Method<usize, Bytes> = Method::new("numbered").limit(1);
+    simulate(async |net| {
+        let config = Config::tcp([]).with_total_order().unwrap();
+        let builder = |name| net.host(name).builder_with(config.clone());
+        let started = Arc::<Mutex<Vec<usize>>>::default();
+        let log = Arc::clone(&started);
+        let server = builder("server").serve(NUMBERED, move |_, number| {
+            log.lock().unwrap().push(number);
+            async {
+                sleep(ms(1)).await;
+                Ok(Bytes::from(vec![7; LEN]))
+            }
+        });
+        let (server, caller) = (join(server).await, join(builder("caller")).await);
+        net.set_link_rate(Some(100_000_000));
+        let calls = join_all((0..200).map(async |number| caller.call_all(NUMBERED, &number).await));
+        let watch = async {
+            while started.lock().unwrap().len() < 200 {
+                let unsent = routes_metric(&server, "unsent_reply_bytes").await;
+                assert!(unsent < 4_000_000, "{unsent} bytes of replies are held");
+                sleep(ms(50)).await;
+            }
+        };
+        let (results, ()) = tokio::join!(calls, watch);
+        for responses in results {
+            let (member, reply) = responses.unwrap().into_iter().next().unwrap();
+            assert_eq!((member, reply.unwrap().len()), (server.address(), LEN));
+        }
+        assert_eq!(*started.lock().unwrap(), Vec::from_iter(0..200));
+    });
+}
+
+/// How the calls of the second half of an overload have ended.
+#[derive(Debug, Default)]
+struct Overload {
+    succeeded: usize,
+    refused: usize,
+}
+
+/// Requests replies for 30 s at twice the rate of the link, which carries 187 of them in half of that time.
+fn overload_link(timeout_ms: u64, cancels: bool, in_order: bool) -> Overload {
+    let result = Arc::<Mutex<Overload>>::default();
+    simulate(async |net| {
+        let builder = |name| net.host(name).builder_with(Config::tcp([]));
+        let mut server = serve(builder("server"), &Arc::default());
+        if in_order {
+            server = server.serve_in_order();
+        }
+        let (server, caller) = (join(server).await, join(builder("caller")).await);
+        net.set_link_rate(Some(10_000_000));
+        let options =
+            CallOptions::default().with_timeout(ms(if cancels { 10_000 } else { timeout_ms }));
+        for number in 0..750 {
+            if number == 375 {
+                *result.lock().unwrap() = Overload::default();
+            }
+            let (caller, to) = (caller.clone(), server.address());
+            let (result, options) = (Arc::clone(&result), options.clone());
+            tokio::spawn(async move {
+                let call = caller.call_with(to, DOWNLOAD, &100_000, options);
+                match timeout(ms(timeout_ms), call).await {
+                    Ok(Ok(_)) => result.lock().unwrap().succeeded += 1,
+                    Ok(Err(error)) if !error.may_have_run() => result.lock().unwrap().refused += 1,
+                    _ => {}
+                }
+            });
+            sleep(ms(40)).await;
+        }
+    });
+    std::mem::take(&mut result.lock().unwrap())
+}
+
+#[test]
+fn method_whose_replies_overload_the_link_works_at_its_capacity() {
+    let mut results = Vec::new();
+    for (timeout_ms, cancels, in_order) in [
+        (500, false, false),
+        (1_000, false, true),
+        (3_000, false, false),
+        (3_000, true, false),
+        (3_000, false, true),
+        (1_000, true, false),
+    ] {
+        results.push(overload_link(timeout_ms, cancels, in_order));
+    }
+    assert!(results.iter().all(|result| result.succeeded >= 150), "{results:?}");
+}
+
+#[test]
+fn requests_that_keep_waiting_for_earlier_replies_are_refused() {
+    let result = overload_link(10_000, false, false);
+    assert!(result.succeeded >= 150 && result.refused >= 150, "{result:?}");
 }

@@ -1,6 +1,7 @@
 //! Draws the use of direct topics.
 
 use super::{Action, FAULTS_UNTIL, ScheduleBuilder};
+use crate::history::TopicEvent;
 use rgroups_core::Duration;
 
 const TOPICS: u64 = 5;
@@ -37,5 +38,23 @@ impl ScheduleBuilder {
                 }
             }
         }
+        for _ in 0..3 {
+            self.prefix_subscription();
+        }
+    }
+
+    /// Adds a subscription to all topics. A subscribe to one of them follows as its entry expires.
+    fn prefix_subscription(&mut self) {
+        let second = Duration::from_secs(1);
+        let end = self.random_duration(2 * second, FAULTS_UNTIL - 2 * second);
+        let start = self.random_duration(second, end);
+        let subscriber = self.random_node();
+        let publisher = self.random_node();
+        let topic = self.rng.below(TOPICS) as u8;
+        self.at(start, Action::Subscribe(subscriber.clone(), TopicEvent::ALL_TOPICS));
+        self.at(end, Action::Unsubscribe(subscriber.clone(), TopicEvent::ALL_TOPICS));
+        self.at(end + second, Action::Subscribe(subscriber, topic));
+        let delay = self.random_duration(Duration::ZERO, Duration::from_millis(10));
+        self.at(end + second + delay, Action::Publish(publisher, topic, 20, 1));
     }
 }
