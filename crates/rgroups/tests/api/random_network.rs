@@ -35,6 +35,10 @@ impl Network {
         if self.broadcasts { builder.broadcast("") } else { builder }
     }
 
+    pub(crate) fn broadcasts(self) -> bool {
+        self.broadcasts
+    }
+
     pub(crate) fn uses_tcp(self) -> bool {
         self.uses_tcp
     }

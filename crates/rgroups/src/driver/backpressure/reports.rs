@@ -48,11 +48,13 @@ impl Reports {
         let mut reports = Vec::new();
         self.probes.retain(|(source, route), probed| {
             // This may include messages that followed the probe, which only understates progress.
-            let credit = routes.held_credit(route).unwrap_or_default();
-            let mut backlog = credit.of(*source);
-            if let (Some(share), (_, true)) = (self.share_of_others, source) {
-                let total = credit.of_multicasts();
-                backlog = backlog.max(total.saturating_sub(share));
+            // So does the backlog of a prefix, which counts against each of its topics.
+            let mut backlog = 0;
+            for credit in routes.held_credits(route) {
+                backlog = backlog.max(credit.of(*source));
+                if let (Some(share), (_, true)) = (self.share_of_others, source) {
+                    backlog = backlog.max(credit.of_multicasts().saturating_sub(share));
+                }
             }
             if backlog == 0 || probed.backlog.is_none_or(|earlier| backlog + step <= earlier) {
                 probed.backlog = Some(backlog);

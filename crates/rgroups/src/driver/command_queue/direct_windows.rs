@@ -119,10 +119,12 @@ impl DirectWindows {
     /// Sets a window from its capacity in the stack. Returns whether it is *low*: smaller than that of an
     /// idle route.
     pub(crate) fn update(&mut self, route: &Route, dest: Dest, capacity: DirectCapacity) -> bool {
-        let Self { idle_size, epoch, .. } = *self;
+        let Self { idle_size, epoch, max_backlog, .. } = *self;
+        // A topic without subscribers has no limit, but may get one before the next update.
+        let limit = MAX_WINDOW.min(max_backlog / 4 * 3);
         self.with_window(route, dest, |window| {
             window.epoch = epoch;
-            window.available = capacity.bytes.min(MAX_WINDOW).saturating_sub(window.queued);
+            window.available = capacity.bytes.min(limit).saturating_sub(window.queued);
             window.limited_by = capacity.limited_by;
             window.available < idle_size
         })

@@ -178,9 +178,11 @@ impl Routes {
         slowest.into_values().map(|(_, inbox)| inbox).collect()
     }
 
-    /// Returns the credit that the readers of `route` hold, if it has any.
-    pub(crate) fn held_credit(&self, route: &Route) -> Option<Arc<HeldCredit>> {
-        Some(Arc::clone(&self.queue(route.key())?.lock().credit))
+    /// Returns the credit that is held in each queue that gets the messages of `route`.
+    pub(crate) fn held_credits(&self, route: &Route) -> SmallVec<[Arc<HeldCredit>; 2]> {
+        let table = self.lock();
+        let queues = table.queues_of(route.key());
+        queues.iter().map(|queue| Arc::clone(&queue.lock().credit)).collect()
     }
 
     /// Returns the backlog of each topic that has one.

@@ -8,6 +8,7 @@ use crate::log::log;
 use crate::{Address, View};
 use rgroups_core::protocols::routes::hash_of;
 use rgroups_core::types::capabilities::excludes_slow_members;
+use rgroups_core::wire::route::prefixes;
 use rgroups_core::wire::session::RouteHash;
 use rgroups_core::{Command, Query, Time, Uuid};
 use std::collections::BTreeSet;
@@ -132,8 +133,10 @@ impl Member {
     /// Returns whether a sender waits for the readers that have been stuck for `at_least`.
     fn blocks_senders(&self, at_least: Duration) -> bool {
         let mut full_routes = self.full_direct_windows(|_| true);
-        full_routes
-            .extend(self.backpressure.full_routes().iter().map(|route| hash_of(route.key())));
+        for route in self.backpressure.full_routes() {
+            full_routes.insert(hash_of(route.key()));
+            full_routes.extend(prefixes(route.key()).map(|prefix| hash_of(&prefix.key())));
+        }
         let senders = WaitingSenders { full_routes, accounts: accounts(&self.node).collect() };
         self.stalled_readers.block(&senders, &self.shared, at_least)
     }

@@ -186,8 +186,12 @@ fn check_one_way_calls(history: &History, reader: &Reader, report: &mut Report) 
 /// Bounds the bytes by which a producer is ahead of a subscription, without trusting the gauges.
 /// Replies are not counted, because they may wait in the reply reserve.
 fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
-    // Limit: buffering during `fetch_state`. This member left before its state arrived.
     let mut limit = history.settings.max_credits;
+    if !history.settings.network.broadcasts() && !history.settings.total_order {
+        // The part of the reserve that a direct topic may use.
+        limit += limit / 8;
+    }
+    // Limit: buffering during `fetch_state`. This member left before its state arrived.
     if reader.description.starts_with("Replica") && reader.state.is_none() {
         limit += super::scenario::INBOUND_LIMIT;
     }

@@ -218,22 +218,24 @@ fn overload_link(timeout_ms: u64, cancels: bool, in_order: bool) -> Overload {
             CallOptions::default().with_timeout(ms(if cancels { 10_000 } else { timeout_ms }));
         for number in 0..750 {
             if number == 375 {
-                *result.lock().unwrap() = Overload::default();
+                *result.lock().expect("not poisoned") = Overload::default();
             }
             let (caller, to) = (caller.clone(), server.address());
             let (result, options) = (Arc::clone(&result), options.clone());
             tokio::spawn(async move {
                 let call = caller.call_with(to, DOWNLOAD, &100_000, options);
                 match timeout(ms(timeout_ms), call).await {
-                    Ok(Ok(_)) => result.lock().unwrap().succeeded += 1,
-                    Ok(Err(error)) if !error.may_have_run() => result.lock().unwrap().refused += 1,
+                    Ok(Ok(_)) => result.lock().expect("not poisoned").succeeded += 1,
+                    Ok(Err(error)) if !error.may_have_run() => {
+                        result.lock().expect("not poisoned").refused += 1
+                    }
                     _ => {}
                 }
             });
             sleep(ms(40)).await;
         }
     });
-    std::mem::take(&mut result.lock().unwrap())
+    std::mem::take(&mut result.lock().expect("not poisoned"))
 }
 
 #[test]

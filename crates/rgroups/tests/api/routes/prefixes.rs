@@ -107,3 +107,21 @@ fn prefix_must_end_with_a_slash() {
         assert!(channel.subscribe_prefix::<u8>("room").await.next().await.is_none());
     });
 }
+
+#[test]
+fn stuck_prefix_reader_blocks_only_its_topic_and_fails_the_liveness_check() {
+    simulate_topics(async |net| {
+        let [a, b] = pair(&net, |builder| builder).await;
+        let _stuck = b.subscribe_prefix::<String>("room/").await;
+        let mut healthy = b.topic::<String>("healthy").subscribe().await;
+        let (room, text) = (a.topic::<String>("room/1"), "x".repeat(SIZE));
+        while timeout(secs(1), room.publish(&text)).await.is_ok() {}
+        for _ in 0..10 * CAPACITY {
+            timeout(secs(1), a.topic::<String>("healthy").publish(&text)).await.unwrap().unwrap();
+            assert_eq!(value(healthy.next().await).as_ref(), Ok(&text));
+        }
+        healthy.ack();
+        assert!(timeout(secs(90), room.publish(&text)).await.is_err());
+        assert!(!b.monitor().health().await.is_live());
+    });
+}
