@@ -173,16 +173,16 @@ fn exemption(h: &History, member: Incarnation, message: &Published) -> Option<Ex
         return (leaves && was_separated(h, member, message))
             .then_some(Exemption::SeparatedMembers);
     };
-    let is_incomplete = h
-        .entries_of(publisher)
-        .any(|(_, entry)| matches!(&entry.event, EventKind::Undelivered(by) if by.contains(&h.id(member))));
+    // A close names only the members that block it. Any subscriber may lack the messages that they hold up.
+    let is_incomplete =
+        h.entries_of(publisher).any(|(_, entry)| matches!(entry.event, EventKind::Undelivered(_)));
+    let seems_graceful = h.entries_of(member).any(|(_, entry)| {
+        matches!(entry.event, EventKind::Topic(TopicEvent::GracefulLeave(of)) if of == h.id(publisher))
+    });
     if matches!(h.entries[end].event, EventKind::Died { .. }) {
         Some(Exemption::CrashedSender)
-    } else if is_incomplete {
-        let seems_graceful = h.entries_of(member).any(|(_, entry)| {
-            matches!(entry.event, EventKind::Topic(TopicEvent::GracefulLeave(of)) if of == h.id(publisher))
-        });
-        (!seems_graceful).then_some(Exemption::IncompleteClose)
+    } else if is_incomplete && !seems_graceful {
+        Some(Exemption::IncompleteClose)
     } else {
         was_separated(h, member, message).then_some(Exemption::SeparatedMembers)
     }

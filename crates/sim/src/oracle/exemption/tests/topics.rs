@@ -28,7 +28,8 @@ pub(super) fn publisher_crashes(excused: bool) -> Run {
 
 pub(super) fn close_of_the_publisher_reports_the_loss(excused: bool) -> Run {
     message_is_lost(|h| {
-        push(h, A, EventKind::Undelivered(vec![id(if excused { B } else { C })]));
+        push(h, A, EventKind::Undelivered(vec![id(B)]));
+        push(h, if excused { C } else { B }, EventKind::Topic(TopicEvent::GracefulLeave(id(A))));
         push(h, A, EventKind::Left { confirmed: true });
     })
 }
