@@ -208,6 +208,9 @@ fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
         }
         let unread = reads[index + 1..].iter().map(|(_, later)| later);
         let unread = unread.take_while(|m| m.sender == message.sender && m.start < *time);
+        // Limit: buffering during `fetch_state`. Those messages hold no credit.
+        let fetched = reader.state.as_ref().map(|state| state.arrived);
+        let unread = unread.filter(|m| Some(m.accepted) > fetched);
         let bytes: usize = unread.filter(|m| m.accepted < *time).map(|m| m.size).sum();
         report.expect("backlog", bytes <= limit, || {
             format!("{reader} read {message} at {time:?}, {bytes} bytes behind its sender")

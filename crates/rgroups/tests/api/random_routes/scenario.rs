@@ -341,9 +341,12 @@ impl Run {
             self.trickle(secs(4)).await;
             self.settle().await;
         }
-        // The first flush awaits the requests and the second their replies. Both may report failures.
         let app = self.pick_member();
         let channel = app.channel();
+        app.flush(&channel).await;
+        // A flush does not cover unicast calls, whose handlers may still publish.
+        sleep(secs(3)).await;
+        // The next flush awaits the requests and the second their replies. Both may report failures.
         let mut outcome = None;
         for _ in 0..3 {
             outcome = app.flush(&channel).await;
