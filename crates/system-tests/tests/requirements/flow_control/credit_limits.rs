@@ -67,8 +67,8 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// Each of two members grants the other 5 MB of credit: 3 MB for multicasts and 2 MB for unicasts.
-/// A memory budget of exactly 5 MB causes no warning, and one byte less causes one.
+/// Each of two members grants the other 11 MB of credit: 3 MB for multicasts, 2 MB for unicasts, and twice
+/// 3 MB for direct routes. A memory budget of exactly 11 MB causes no warning, and one byte less causes one.
 fn credit_above_the_memory_budget_warns_once() {
     let warnings = Warnings::default();
     // Members run on their own threads, so the subscriber must be global. No other test sets one.
@@ -86,17 +86,17 @@ fn credit_above_the_memory_budget_warns_once() {
         };
         block_on(view);
     };
-    let (enough, _) = join(5_000_000);
+    let (enough, _) = join(11_000_000);
     members(2);
     block_on(enough.close()).expect("the member leaves");
     // The next member must not join while the previous one is still in the view.
     members(1);
-    let (second, _) = join(4_999_999);
+    let (second, _) = join(10_999_999);
     // Closing waits for the log thread, so all warnings have been recorded afterwards.
     block_on(second.close()).expect("the member leaves");
     let logged = warnings.0.lock().expect("no panic").clone();
     let [line] = &logged[..] else { panic!("warned {} times", logged.len()) };
-    assert!(line.contains("5000000") && line.contains("4999999"), "{line}");
+    assert!(line.contains("11000000") && line.contains("10999999"), "{line}");
 }
 
 /// Four callers send without flow control, and each send completes when the receiver has consumed
