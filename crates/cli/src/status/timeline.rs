@@ -135,6 +135,7 @@ fn reason(why: &Removal, names: &Names) -> String {
             format!("suspected by {}: {evidence}", names.of(*by))
         }
         Removal::Evicted { by, reason } => format!("evicted by {}: {reason}", names.of(*by)),
+        Removal::LeftIncomplete => "it left before all its messages had arrived".to_owned(),
         Removal::Excluded { by } => {
             format!("excluded by {}: it granted no credit, or a link failed", names.of(*by))
         }

@@ -23,6 +23,9 @@ pub enum Command {
     },
     /// Leaves the group. Completes with [`AppEvent::Disconnected`].
     Disconnect,
+    /// Makes a later [`Command::Disconnect`] wait until this time for accepted messages, whether or not
+    /// they make progress. It has no result.
+    LingerUntil(Time),
     /// Makes STABLE send its report now (JGroups `STABLE.gc`). It has no result.
     ReportStability,
     /// Sends a message.

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rgroups_core::Time;
+use rgroups_core::{Command, Time};
 
 use super::Channel;
 use crate::coop;
@@ -21,6 +21,9 @@ pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most that [`Channel::shutdown`] reserves of its timeout for leaving the group.
 const LEAVE_RESERVE: Duration = Duration::from_secs(2);
 
+/// The most that it reserves for the coordinator's confirmation, after the wait for accepted messages.
+const CONFIRMATION_RESERVE: Duration = Duration::from_secs(1);
+
 /// How long a shutdown waits for the one-way calls that were sent before their callers learned of it.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(100);
 
@@ -34,7 +37,10 @@ struct Leave<'a>(&'a Shared, Option<Time>);
 impl Drop for Leave<'_> {
     fn drop(&mut self) {
         let Some(until) = self.1 else { return self.0.leave(HANDOVER_TIMEOUT) };
-        let remaining = until.since(self.0.clock.now());
+        let now = self.0.clock.now();
+        let remaining = until.since(now);
+        let linger = remaining - CONFIRMATION_RESERVE.min(remaining / 4);
+        self.0.commands.push(Request::Command(Command::LingerUntil(now + linger)));
         self.0.leave(remaining - LEAVE_RESERVE.min(remaining / 2));
     }
 }
@@ -57,7 +63,8 @@ impl Channel {
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
     ///    its seat over. That takes at most 10 s, unless the store would lose its majority.
     /// 3. **Leave.** Pending operations end as closed. The member sends all accepted messages, waits
-    ///    until their receivers have them, and waits for the coordinator to confirm the leave.
+    ///    until their receivers have them, and waits for the coordinator to confirm the leave. It waits
+    ///    for a stalled receiver until at most 1 s of `timeout` remains.
     ///
     /// On return, all sockets of the member are closed, even after an error. A handler that awaits
     /// the shutdown waits for itself, so it should spawn a task instead.
@@ -76,7 +83,7 @@ impl Channel {
     }
 
     /// Like [`Channel::shutdown`], with up to 10 s each for the drain and the release, and up to
-    /// 15 s for the leave. A handover on which the store's majority depends may take 2 min.
+    /// 15 s for the leave, which waits 2 s for a stalled receiver. A handover on which the store's majority depends may take 2 min.
     pub async fn close(self) -> Result<(), CloseError> {
         self.drain_and_leave(DRAIN_TIMEOUT, None).await
     }

@@ -55,6 +55,7 @@ impl Reporter {
         let (member, by) = (Address(departing.member), Address(departing.by));
         let why = match departing.eviction_reason.clone() {
             Some(reason) => Removal::Evicted { by, reason },
+            None if departing.has_abandoned_messages => Removal::LeftIncomplete,
             None if by == member => Removal::Left,
             None => Removal::Excluded { by },
         };

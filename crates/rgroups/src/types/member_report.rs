@@ -235,6 +235,8 @@ pub enum Removal {
     },
     /// The member left voluntarily.
     Left,
+    /// The member left voluntarily, but gave up on [accepted messages](crate::CloseError::Undelivered).
+    LeftIncomplete,
     /// The member was [evicted](crate::Channel::evict).
     Evicted {
         /// The member that requested the eviction.
@@ -248,7 +250,7 @@ impl Removal {
     /// Returns the other member that caused the removal, if any.
     pub fn by(&self) -> Option<Address> {
         match self {
-            Self::Unknown | Self::Left => None,
+            Self::Unknown | Self::Left | Self::LeftIncomplete => None,
             Self::Suspected { by, .. } | Self::Excluded { by } | Self::Evicted { by, .. } => {
                 Some(*by)
             }
@@ -391,6 +393,7 @@ mod tests {
             "is_suspected": true}],
         "history": [{"view": {"creator": M, "id": 1}, "unix_ms": 2, "size": 3, "merged_groups": 4,
             "joined": [M], "removed": [[M, {"cause": "unknown"}], [M, {"cause": "left"}],
+                [M, {"cause": "left_incomplete"}],
                 [M, {"cause": "suspected", "evidence": "e", "by": M}],
                 [M, {"cause": "excluded", "by": M}],
                 [M, {"cause": "evicted", "by": M, "reason": "r"}]]}]

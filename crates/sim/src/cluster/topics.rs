@@ -120,8 +120,8 @@ impl Cluster {
             }
             AppEvent::Blocked { op: Some(op), .. } => return PUBLISH_OP_IDS.contains(&op.0),
             AppEvent::Notice(notice) => {
-                if let Some(&Departing { member, by, eviction_reason: None }) = notice.body.get()
-                    && member == by
+                if let Some(departing @ &Departing { member, .. }) = notice.body.get()
+                    && departing.is_graceful()
                     && self.topic_operations > 0
                 {
                     self.record_topic_event(incarnation, TopicEvent::GracefulLeave(member));

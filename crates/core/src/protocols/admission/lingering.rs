@@ -19,10 +19,12 @@ use core::time::Duration;
 /// Timer for checking the progress of a lingering close.
 pub(super) const LINGER: TimerKey = TimerKey(u64::MAX - 2);
 
-/// The maximum time for which a leave waits for accepted messages.
+/// The maximum time for which a leave waits for accepted messages, unless the application has set a
+/// [deadline](crate::Command::LingerUntil).
 pub const LONGEST_LINGER: Duration = Duration::from_secs(10);
-/// The maximum time for which a leave waits without progress.
+/// The maximum time for which such a leave waits without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+const MIN_LINGER: Duration = Duration::from_millis(20);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -92,7 +94,11 @@ impl Admission {
             (wait.outstanding, wait.last_progress) = (outstanding, cx.now);
         }
         let stalled = cx.now.since(wait.last_progress);
-        if stalled >= STALL_TIMEOUT || cx.now.since(wait.began) >= LONGEST_LINGER {
+        let default_deadline =
+            (wait.last_progress + STALL_TIMEOUT).min(wait.began + LONGEST_LINGER);
+        let deadline = self.linger_deadline.unwrap_or(default_deadline);
+        // A deadline that has passed already still allows for one round trip.
+        if cx.now >= deadline.max(wait.began + MIN_LINGER) {
             cx.notify_app(AppEvent::Undelivered { by: wait.outstanding.by });
             if self.may_abandon_publications(cx) {
                 cx.raise(Dir::Down, MembershipEvent::MessagesAbandoned);
@@ -110,7 +116,8 @@ impl Admission {
                 .iter()
                 .for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));
         }
-        cx.arm(LINGER, cx.now + stalled.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+        let interval = stalled.min(deadline.since(cx.now));
+        cx.arm(LINGER, cx.now + interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
         self.state = State::Lingering(wait);
     }
 
@@ -145,11 +152,22 @@ impl Admission {
     fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
         // A lower queue may drain while the nearest one waits, which is progress too.
         let queues = cx.ask_all_below(|reply| Query::Unsent(reply)).into_iter();
-        let below = queues
-            .chain(cx.ask_below(|reply| Query::UnconfirmedDirect(reply)))
+        let mut stacked = queues
             .reduce(|nearest, lower| Outstanding { count: nearest.count + lower.count, ..nearest });
-        let Some(first) = self.waiting.values().flatten().next() else { return below };
-        let by = self.capacity_for(&first.msg, cx).limited_by;
-        Some(Outstanding { count: self.totals.messages + below.map_or(0, |r| r.count), by })
+        if let Some(first) = self.waiting.values().flatten().next() {
+            let count = self.totals.messages + stacked.map_or(0, |below| below.count);
+            stacked = Some(Outstanding { count, by: self.capacity_for(&first.msg, cx).limited_by });
+        }
+        // Direct routes do not pass those queues, so other members may block them.
+        let Some(mut all) = cx.ask_below(|reply| Query::UnconfirmedDirect(reply)) else {
+            return stacked;
+        };
+        if let Some(stacked) = stacked {
+            all.count += stacked.count;
+            all.by.extend(stacked.by);
+            all.by.sort_unstable();
+            all.by.dedup();
+        }
+        Some(all)
     }
 }

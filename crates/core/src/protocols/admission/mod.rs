@@ -26,8 +26,8 @@ use crate::wire::{Address, Flags, Hints};
 use crate::{
     AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
     Interests, Mark, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, Protocol, Query,
-    Replied, RouteEvent, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic,
-    Uuid, ViewId, Withdrawal,
+    Replied, RouteEvent, RunFlow, SendRefusal, SendToken, Spec, StateEvent, Time, TimerKey,
+    Traffic, Uuid, ViewId, Withdrawal,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -87,6 +87,8 @@ pub struct Admission {
     unconfirmed_destinations: BTreeSet<Option<Uuid>>,
     /// Whether the application has sent a direct message, whose arrival a leave waits for too.
     has_sent_direct: bool,
+    /// The last [`Command::LingerUntil`].
+    linger_deadline: Option<Time>,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
 }
@@ -653,6 +655,7 @@ impl Protocol for Admission {
             }
             Command::TakeState(take) => cx.raise(Dir::Down, StateEvent::TakeState(take)),
             Command::Backlog(backlog) => self.backlog = backlog,
+            Command::LingerUntil(deadline) => self.linger_deadline = Some(deadline),
             // The stack itself converts these into events and receipts.
             Command::Connect { .. }
             | Command::Disconnect

@@ -380,12 +380,13 @@ impl Gms {
         }
     }
 
-    fn queue_leave(&mut self, leaver: Uuid, by: Uuid, cx: &mut Cx<'_>) {
+    fn queue_leave(&mut self, departing: Departing, cx: &mut Cx<'_>) {
+        let leaver = departing.member;
         if self.requests.leave(leaver, cx.now) {
-            if by == leaver {
+            if departing.is_graceful() {
                 self.requests.volunteers.insert(leaver);
             }
-            Departing { member: leaver, by, eviction_reason: None }.notify(cx);
+            departing.notify(cx);
             self.stop_waiting_for(leaver, cx);
         }
     }
@@ -406,7 +407,7 @@ impl Gms {
             let acting = self.latest_view().and_then(|v| self.requests.first_surviving(v, Some(m)));
             let Some(acting) = acting else { continue };
             if acting == local {
-                self.queue_leave(m, local, cx);
+                self.queue_leave(Departing::new(m, local), cx);
             } else if m == local || capabilities::is_rgroups(acting) {
                 cx.send_down(payload::leave_request(acting, m));
             } else {
@@ -459,18 +460,12 @@ impl Gms {
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
         let extension = request.headers.extension_of(ProtId::GMS);
-        if let Some(wire::Extension::MessagesAbandoned) = extension {
-            // Without a notice of the departure, the applications take the member for lost.
-            if self.requests.leave(leaver, cx.now) {
-                self.stop_waiting_for(leaver, cx);
-            }
-        } else {
-            self.queue_leave(leaver, src, cx);
-        }
+        let has_abandoned_messages = matches!(extension, Some(wire::Extension::MessagesAbandoned));
+        self.queue_leave(Departing { has_abandoned_messages, ..Departing::new(leaver, src) }, cx);
         if let Some(wire::Extension::LeftVoluntarily(members)) = extension {
             for &member in members {
                 if member != cx.local() && self.is_member(member) {
-                    self.queue_leave(member, member, cx);
+                    self.queue_leave(Departing::new(member, member), cx);
                 }
             }
         }

@@ -66,11 +66,23 @@ pub struct Departing {
     pub by: Uuid,
     /// The reason, if the removal is an eviction.
     pub eviction_reason: Option<String>,
+    /// Whether the member leaves although some of its accepted messages may never arrive.
+    pub has_abandoned_messages: bool,
 }
 
 impl Departing {
+    pub(super) fn new(member: Uuid, by: Uuid) -> Self {
+        Self { member, by, eviction_reason: None, has_abandoned_messages: false }
+    }
+
+    /// Returns whether the member leaves voluntarily, and all its messages have arrived.
+    #[must_use]
+    pub fn is_graceful(&self) -> bool {
+        self.by == self.member && !self.has_abandoned_messages
+    }
+
     pub(super) fn notify(self, cx: &mut Cx<'_>) {
-        if self.by == self.member {
+        if self.is_graceful() {
             cx.raise(Dir::Down, MembershipEvent::LeftVoluntarily(self.member));
         }
         cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, self)));
@@ -110,7 +122,8 @@ impl Gms {
             return cx
                 .resolve(token, Err(SendRefusal::TooManyCalls { limit: MAX_EVICTIONS as u64 }));
         }
-        Departing { member, by: cx.local(), eviction_reason: Some(reason.clone()) }.notify(cx);
+        let eviction_reason = Some(reason.clone());
+        Departing { eviction_reason, ..Departing::new(member, cx.local()) }.notify(cx);
         self.evictions.push(Eviction {
             token,
             member,
@@ -166,7 +179,8 @@ impl Gms {
         if member == cx.local() {
             acknowledge(src, cx);
         }
-        Departing { member, by: src, eviction_reason: Some(reason.into()) }.notify(cx);
+        Departing { eviction_reason: Some(reason.into()), ..Departing::new(member, src) }
+            .notify(cx);
     }
 
     pub(super) fn eviction_acknowledged(&mut self, src: Uuid, cx: &mut Cx<'_>) {

@@ -143,11 +143,7 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         let phase = leave.phase;
         if leave.notified.insert(leaver) {
-            let mut request = payload::leave_request(leaver, local);
-            if self.has_abandoned_messages {
-                request.headers.put_extension(Extension::MessagesAbandoned);
-            }
-            cx.send_down(request);
+            cx.send_down(self.annotate_abandonment(payload::leave_request(leaver, local)));
         }
         if !matches!(phase, LeavePhase::Requested { .. }) && self.successor(local).is_none() {
             self.respond_to_all_leavers(cx);
@@ -178,7 +174,7 @@ impl Gms {
             return;
         }
         for &member in &leavers {
-            Departing { member, by: member, eviction_reason: None }.notify(cx);
+            Departing::new(member, member).notify(cx);
         }
         self.voluntary_leavers = leavers;
     }
@@ -330,12 +326,19 @@ impl Gms {
     /// because its successor may have missed their view.
     fn send_leave_request(&self, mut request: Message, cx: &mut Cx<'_>) {
         let are_removed = self.voluntary_leavers.iter().all(|m| self.has_removed(*m));
-        if self.has_abandoned_messages {
-            request.headers.put_extension(Extension::MessagesAbandoned);
-        } else if cx.group().is_coordinator() && are_removed {
+        // A header has room for one annotation.
+        if !self.has_abandoned_messages && cx.group().is_coordinator() && are_removed {
             self.list_voluntary_leavers(&mut request, cx.local());
         }
-        cx.send_down(request);
+        cx.send_down(self.annotate_abandonment(request));
+    }
+
+    /// Records in this member's leave request whether it has given up on accepted messages.
+    fn annotate_abandonment(&self, mut request: Message) -> Message {
+        if self.has_abandoned_messages {
+            request.headers.put_extension(Extension::MessagesAbandoned);
+        }
+        request
     }
 }
 

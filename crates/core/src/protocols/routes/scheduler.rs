@@ -11,11 +11,11 @@ use super::target::Class;
 use crate::Time;
 use crate::types::message::CallRole;
 use crate::wire::session::{FrameKind, HASH_LEN, Label, RouteHash, Scope};
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The number of entries of a queue among which a cancelled reply is sought. Callers give up on the oldest first.
+/// The most entries of a queue that are examined for one reply. Callers give up on the oldest first.
 const MAX_SEARCHED: usize = 256;
 
 /// Describes consecutive messages of one route.
@@ -97,6 +97,26 @@ impl Queue {
     fn first_messages(&self) -> Option<&Messages> {
         self.entries.front()?.0.messages()
     }
+
+    fn last_messages(&self) -> Option<&Messages> {
+        self.entries.back()?.0.messages()
+    }
+
+    /// Adds a reply before those with later deadlines. An overloaded method starts its newest requests
+    /// first, so the reply that was produced last may have the least time left.
+    fn insert_by_deadline(&mut self, content: Content, payload: Bytes) {
+        let deadline = |content: &Content| content.messages()?.class.deadline();
+        let unstarted = self.entries.iter().skip(usize::from(self.is_started));
+        let candidates = unstarted.rev().take(MAX_SEARCHED);
+        let later =
+            candidates.take_while(|(other, _)| deadline(other) > deadline(&content)).count();
+        self.entries.insert(self.entries.len() - later, (content, payload));
+    }
+
+    /// Returns whether the next frame comes from the last entry.
+    fn serves_newest(&self) -> bool {
+        self.is_overloaded && !self.is_started
+    }
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +131,8 @@ pub(super) struct Scheduler {
     owed_bytes: u64,
     /// The unsent bytes of replies.
     reply_bytes: u64,
+    /// The keys of `queues` that hold replies.
+    reply_routes: BTreeSet<RouteHash>,
     /// The routes whose incomplete message has expired. The peer must learn that before their next slice.
     pub(super) abandoned: Vec<RouteHash>,
 }
@@ -124,19 +146,29 @@ impl Scheduler {
         }
         if content.messages().is_some_and(|messages| messages.class.is_reply()) {
             self.reply_bytes += length;
+            self.reply_routes.extend(key);
         }
         let queue = self.queues.entry(key).or_default();
         if queue.entries.is_empty() {
             self.turns.push_back(key);
         }
         queue.bytes += length;
-        queue.entries.push_back((content, payload));
+        if queue.is_overloaded {
+            queue.insert_by_deadline(content, payload);
+        } else {
+            queue.entries.push_back((content, payload));
+        }
     }
 
     /// Returns the next frame. Apart from a chunk, its payload has at most `frame_len` bytes.
     pub(super) fn pop(&mut self, frame_len: usize) -> Option<Frame> {
         self.yield_to_earlier_topics();
         let key = *self.turns.front()?;
+        if self.reply_bytes > 0
+            && let Some(queue) = self.queues.get_mut(&key).filter(|queue| queue.serves_newest())
+        {
+            queue.entries.rotate_right(1);
+        }
         let frame = self.take(key, frame_len - frame_len % HASH_LEN)?;
         self.sent_in_turn += frame.payload.len();
         if !self.queues.contains_key(&key) {
@@ -183,6 +215,9 @@ impl Scheduler {
         queue.bytes -= length;
         if queue.entries.is_empty() {
             self.queues.remove(&key);
+            if let Some(route) = key {
+                self.reply_routes.remove(&route);
+            }
         }
         if content.delays_leave() {
             self.owed_bytes -= length;
@@ -193,21 +228,14 @@ impl Scheduler {
         Some(Frame { kind, payload, content, is_last })
     }
 
-    /// Discards expired replies until the next frame is not one, and selects the reply that is to be sent. Returns
-    /// the number of discarded entries.
+    /// Discards expired replies until the next frame is not one. Returns the number of discarded entries.
     pub(super) fn expire_next(&mut self, now: Time) -> u64 {
         let mut count = 0;
         while self.reply_bytes > 0
             && let Some(&key) = self.turns.front()
         {
             count += self.expire(key, now);
-            if let Some(queue) = self.queues.get_mut(&key) {
-                if queue.is_overloaded && !queue.is_started {
-                    queue.entries.rotate_right(1);
-                    if queue.first_messages().is_some_and(|newest| newest.class.has_expired(now)) {
-                        continue;
-                    }
-                }
+            if self.queues.contains_key(&key) {
                 break;
             }
             self.turns.pop_front();
@@ -218,18 +246,20 @@ impl Scheduler {
 
     /// Lets the reply to the RPC `id` expire, unless it has been sent or shares a chunk with others.
     pub(super) fn cancel_reply(&mut self, id: i64) {
-        for queue in self.queues.values_mut() {
-            if !queue.first_messages().is_some_and(|messages| messages.class.is_reply()) {
-                continue;
-            }
-            queue.is_overloaded = true;
+        for route in &self.reply_routes {
+            let Some(queue) = self.queues.get_mut(&Some(*route)) else { continue };
             for (content, _) in queue.entries.iter_mut().take(MAX_SEARCHED) {
-                if let Content::Chunk(messages) | Content::Large(messages) = content
-                    && let Class::Call(CallRole::Reply { expires, id: own }) = &mut messages.class
-                    && *own == Some(id)
-                {
+                let (Content::Chunk(messages) | Content::Large(messages)) = content else {
+                    continue;
+                };
+                let Class::Call(CallRole::Reply { expires, id: own }) = &mut messages.class else {
+                    continue;
+                };
+                if *own == Some(id) {
                     *expires = Some(Time::ZERO);
                 }
+                // A shared chunk may contain the reply.
+                queue.is_overloaded |= own.is_none_or(|own| own == id);
             }
         }
     }
@@ -248,11 +278,16 @@ impl Scheduler {
 
     fn expire(&mut self, key: Option<RouteHash>, now: Time) -> u64 {
         let mut count = 0;
-        while let Some(queue) = self.queues.get_mut(&key)
-            && let Some(messages) = queue.first_messages().filter(|m| m.class.has_expired(now))
-        {
-            if queue.is_started {
-                self.abandoned.push(messages.route);
+        while let Some(queue) = self.queues.get_mut(&key) {
+            let has_expired = |messages: &&Messages| messages.class.has_expired(now);
+            if let Some(messages) = queue.first_messages().filter(has_expired) {
+                if queue.is_started {
+                    self.abandoned.push(messages.route);
+                }
+            } else if queue.serves_newest() && queue.last_messages().filter(has_expired).is_some() {
+                queue.entries.rotate_right(1);
+            } else {
+                break;
             }
             queue.is_overloaded = true;
             self.take(key, usize::MAX);
@@ -276,10 +311,7 @@ impl Scheduler {
 
     /// Returns each route of replies with its unsent bytes.
     pub(super) fn replies(&self) -> impl Iterator<Item = (RouteHash, u64)> {
-        self.queues.values().filter_map(|queue| {
-            let messages = queue.first_messages().filter(|messages| messages.class.is_reply())?;
-            Some((messages.route, queue.bytes))
-        })
+        self.reply_routes.iter().map(|route| (*route, self.bytes_of(*route)))
     }
 
     pub(super) fn bytes_of(&self, route: RouteHash) -> u64 {
@@ -312,6 +344,7 @@ impl Scheduler {
         }
         check.total(self.owed_bytes, owed, "unsent bytes");
         check.total(self.reply_bytes, replies, "unsent bytes of replies");
+        check.total(self.replies().map(|(_, bytes)| bytes).sum(), replies, "bytes of reply routes");
         if check.is_at_rest() {
             check.empty(self.queues.len(), "queues of unsent frames");
         }
@@ -391,5 +424,31 @@ mod tests {
             sent.extend(scheduler.pop(1_000).map(|frame| frame.payload.len()));
         }
         assert_eq!(sent, [4, 3, 2]);
+    }
+
+    #[test]
+    fn overloaded_queue_sends_the_latest_deadline_first() {
+        let mut scheduler = Scheduler::default();
+        for (expires, len) in [(10, 1), (20, 2), (50, 5), (40, 4), (30, 3)] {
+            let class = Class::Call(CallRole::Reply { expires: Some(Time(expires)), id: None });
+            scheduler
+                .push(Content::Chunk(Messages { class, ..messages(1, 0) }), vec![0; len].into());
+            if expires == 20 {
+                scheduler.expire_next(Time(10));
+            }
+        }
+        assert_eq!(drain(&mut scheduler), [(1, 5), (1, 4), (1, 3), (1, 2)]);
+    }
+
+    #[test]
+    fn cancelling_a_sent_reply_keeps_the_order() {
+        let mut scheduler = Scheduler::default();
+        for id in 1..=3 {
+            let class = Class::Call(CallRole::Reply { expires: None, id: Some(id) });
+            let content = Content::Chunk(Messages { class, ..messages(1, 0) });
+            scheduler.push(content, vec![0; id as usize].into());
+        }
+        scheduler.cancel_reply(9);
+        assert_eq!(drain(&mut scheduler), [(1, 1), (1, 2), (1, 3)]);
     }
 }

@@ -411,9 +411,16 @@ impl Session {
         if self.in_flight == 0 {
             cx.watch_unsent(peer, None);
         }
+        let mut late_topics = BTreeSet::new();
         for route in self.report_late_subscribes(peer, self.confirmed_version, cx) {
             let topic = route.filter(|route| route.is(RouteKind::Topic));
-            let route = topic.map(|topic| hash_of(topic.key()));
+            late_topics.insert(topic.map(|topic| hash_of(topic.key())));
+        }
+        // A report without a route covers all others, and makes the publisher visit all its topics.
+        if late_topics.contains(&None) {
+            late_topics = [None].into();
+        }
+        for route in late_topics {
             cx.raise(Dir::Up, AckEvent::LateSubscribe { peer, route });
         }
     }

@@ -36,8 +36,16 @@ impl Class {
         matches!(self, Self::Call(CallRole::Reply { .. }))
     }
 
+    /// Returns when a reply expires.
+    pub(super) fn deadline(self) -> Option<Time> {
+        match self {
+            Self::Call(CallRole::Reply { expires, .. }) => expires,
+            _ => None,
+        }
+    }
+
     pub(super) fn has_expired(self, now: Time) -> bool {
-        matches!(self, Self::Call(CallRole::Reply { expires: Some(at), .. }) if at <= now)
+        self.deadline().is_some_and(|at| at <= now)
     }
 
     /// Returns the class of a chunk with messages of both classes, or `None` if they cannot share one.

@@ -45,12 +45,14 @@
 //! - Typed methods work only between rgroups members. For JGroups members, use a [`ValueCall`] with
 //!   [`Channel::call_values`](crate::Channel::call_values).
 
+mod adaptive_lifo;
 mod client;
 mod dispatcher;
 mod executor;
 mod filter;
 mod method;
 mod one_way;
+mod patience;
 mod queue;
 mod reply_gate;
 mod request;

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use rgroups_core::Time;
 
+use super::patience::Patience;
+
 /// The number of service times from which their mean may shed a part of a burst.
 const MIN_SAMPLES: u32 = 16;
 /// The number of service times that the moving average spans.
@@ -41,10 +43,6 @@ pub(super) struct Deadline {
 impl Deadline {
     pub(super) fn start(self) -> Time {
         Time(self.at.0.saturating_sub(self.timeout.as_nanos().try_into().unwrap_or(u64::MAX)))
-    }
-
-    fn shortened_to(self, timeout: Duration) -> Self {
-        if timeout < self.timeout { Self { at: self.start() + timeout, timeout } } else { self }
     }
 }
 
@@ -98,35 +96,7 @@ struct Congestion {
     next_review: Time,
     samples: u32,
     mean: Duration,
-    patience: Patience,
-}
-
-/// How long the callers wait before they cancel, if they have a shorter timeout of their own.
-///
-/// Only the first request of a queue is a sample, and only one between two starts. Neither a cancelled
-/// batch nor a few impatient callers behind a burst can thus shorten the deadlines of others.
-#[derive(Debug, Default)]
-struct Patience {
-    estimate: Option<Duration>,
-    /// The number of samples for the next estimate, the longest of them, and the time of the last.
-    samples: u32,
-    longest: Duration,
-    last_sample: Option<Time>,
-}
-
-impl Patience {
-    fn record(&mut self, waited: Duration, last_start: Time, now: Time) {
-        if self.last_sample.is_some_and(|at| at >= last_start) {
-            return;
-        }
-        self.last_sample = Some(now);
-        self.longest = self.longest.max(waited);
-        self.samples += 1;
-        if self.samples == MIN_SAMPLES {
-            self.samples = 0;
-            self.estimate = Some(std::mem::take(&mut self.longest));
-        }
-    }
+    patience: Patience<MIN_SAMPLES>,
 }
 
 impl Congestion {
@@ -150,7 +120,7 @@ impl Congestion {
     fn admits(&mut self, deadline: Deadline, wait: Duration, now: Time) -> bool {
         #[cfg(test)]
         STEPS.set(STEPS.get() + 1);
-        let deadline = self.patience.estimate.map_or(deadline, |time| deadline.shortened_to(time));
+        let deadline = self.patience.shorten(deadline);
         let remaining = deadline.at.since(now);
         // A burst that meets its deadlines has drained within their timeout.
         let is_standing = now.since(self.since) >= deadline.timeout;
@@ -264,7 +234,7 @@ impl Queue {
             && let Some((&first, Some(deadline))) = self.waiting.first_key_value()
             && first == ticket
         {
-            congestion.patience.record(now.since(deadline.start()), self.last_start, now);
+            congestion.patience.record(*deadline, self.last_start, now);
         }
     }
 

@@ -93,8 +93,6 @@ pub(super) struct Scheduler<T> {
     /// remained the last time, so the cost per caller is constant.
     max_callers: usize,
     gates: BTreeMap<GateKey, ReplyGate>,
-    /// The slots of the ended requests that [keep them](ReplyControl::KeepSlots).
-    kept_slots: BTreeMap<GateKey, Vec<Slots>>,
     waiting: BTreeMap<Ticket, Waiting<T>>,
     /// The tickets of the refusable requests in `waiting`.
     refusable: BTreeMap<u64, Ticket>,
@@ -111,7 +109,6 @@ impl<T> Default for Scheduler<T> {
             callers: BTreeMap::new(),
             max_callers: 0,
             gates: BTreeMap::new(),
-            kept_slots: BTreeMap::new(),
             waiting: BTreeMap::new(),
             refusable: BTreeMap::new(),
             last_ticket: 0,
@@ -170,9 +167,10 @@ impl<T> Scheduler<T> {
     pub(super) fn finish(&mut self, slots: Slots, now: Time) {
         let (method, started) = slots.method;
         if let ReplyControl::KeepSlots(caller) = slots.reply
-            && self.gates.get(&(caller, method)).is_some_and(ReplyGate::is_closed)
+            && let Some(gate) = self.gates.get_mut(&(caller, method))
+            && gate.is_closed()
         {
-            return self.kept_slots.entry((caller, method)).or_default().push(slots);
+            return gate.keep(slots);
         }
         self.methods[method].finish(Some(started), now, &mut self.verdicts);
         if let Some((caller, started)) = slots.caller {
@@ -193,8 +191,15 @@ impl<T> Scheduler<T> {
         now: Time,
     ) {
         self.gates.entry((caller, method)).or_default();
-        self.update_gate((caller, method), now, |gate| gate.set_full(is_full));
-        for slots in self.kept_slots.remove(&(caller, method)).unwrap_or_default() {
+        let mut kept_slots = Vec::new();
+        self.update_gate((caller, method), now, |gate| {
+            if is_full {
+                gate.close();
+            } else {
+                kept_slots = gate.reopen();
+            }
+        });
+        for slots in kept_slots {
             self.finish(slots, now);
         }
         self.apply_verdicts(now);
@@ -235,7 +240,7 @@ impl<T> Scheduler<T> {
             Stage::Method(_) => self.methods[waiting.demand.method].note_cancellation(ticket, now),
             Stage::Gate(key, _) => {
                 if let Some(gate) = self.gates.get_mut(&key) {
-                    gate.note_cancellation(ticket, now);
+                    gate.waiting.note_cancellation(ticket, now);
                 }
             }
         }
@@ -278,7 +283,9 @@ impl<T> Scheduler<T> {
                 }
             }
             Stage::Method(_) => self.methods[demand.method].remove(ticket),
-            Stage::Gate(key, _) => self.update_gate(key, now, |gate| gate.remove(ticket)),
+            Stage::Gate(key, _) => self.update_gate(key, now, |gate| {
+                gate.waiting.remove(ticket);
+            }),
         }
         if let Stage::Method(Some((caller, _))) | Stage::Gate(_, Some((caller, _))) = stage {
             self.free_caller(caller, None, now);
@@ -325,7 +332,8 @@ impl<T> Scheduler<T> {
                     // The slot goes to another caller.
                     waiting.stage = Stage::Gate(key, caller);
                     self.methods[method].finish(None, now, &mut self.verdicts);
-                    return self.update_gate(key, now, |gate| gate.push(ticket, deadline));
+                    return self
+                        .update_gate(key, now, |gate| gate.waiting.push(ticket, deadline, ()));
                 }
                 let Some(Waiting { request, gate, .. }) = self.take(ticket) else { return };
                 let slots = Slots { method: (method, now), caller, gate, reply };

@@ -85,19 +85,6 @@ impl App {
         self.shared().history.first_fault.is_some()
     }
 
-    /// Limit: incomplete close. Returns whether subscriptions have hung for nearly all of some 2 s of a leave
-    /// that is still in progress, or has failed.
-    pub(super) fn may_have_blocked_a_leave(&self) -> bool {
-        let (now, history) = (self.net.elapsed(), &self.shared().history);
-        let is_hanging = |at: &Duration| history.hangs.iter().any(|hang| hang.contains(at));
-        let hangs_from =
-            |start| (0..200).map(|n| start + ms(10 * n)).filter(is_hanging).count() >= 190;
-        let Some(&began) = history.leaves.iter().min() else { return false };
-        let starts =
-            (0..).map(|n| began + ms(50 * n)).take_while(|start| *start + ms(1_900) <= now);
-        starts.take(200).any(hangs_from)
-    }
-
     pub(super) fn may_lose_messages(&self) -> bool {
         self.is_after_fault() || self.shared().history.settings.drops_messages
     }

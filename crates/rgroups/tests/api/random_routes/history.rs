@@ -179,10 +179,6 @@ pub(super) struct History {
     /// The joins, leaves and faults.
     pub(super) steps: Vec<String>,
     pub(super) first_fault: Option<Time>,
-    /// When each leave began that has not succeeded.
-    pub(super) leaves: Vec<Duration>,
-    /// The periods in which a subscription hangs.
-    pub(super) hangs: Vec<std::ops::Range<Duration>>,
     /// When any subscription last reported [`Gap::Separated`].
     pub(super) last_separation: Option<Time>,
     pub(super) members: Vec<Member>,

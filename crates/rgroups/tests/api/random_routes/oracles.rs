@@ -210,8 +210,21 @@ fn check_backlog(history: &History, reader: &Reader, report: &mut Report) {
         let unread = unread.take_while(|m| m.sender == message.sender && m.start < *time);
         // Limit: buffering during `fetch_state`. Those messages hold no credit.
         let fetched = reader.state.as_ref().map(|state| state.arrived);
-        let unread = unread.filter(|m| Some(m.accepted) > fetched);
-        let bytes: usize = unread.filter(|m| m.accepted < *time).map(|m| m.size).sum();
+        let (mut bytes, mut buffered) = (0, 0);
+        for later in unread.filter(|m| m.accepted < *time) {
+            if Some(later.accepted) > fetched {
+                bytes += later.size;
+            } else {
+                buffered += later.size;
+            }
+        }
+        if buffered > 0 {
+            report.count("backlog includes messages buffered during a fetch");
+            let fetch_limit = limit + super::scenario::INBOUND_LIMIT;
+            report.expect("fetch-backlog", buffered <= fetch_limit, || {
+                format!("{reader} read {message} at {time:?}, with {buffered} bytes buffered")
+            });
+        }
         report.expect("backlog", bytes <= limit, || {
             format!("{reader} read {message} at {time:?}, {bytes} bytes behind its sender")
         });

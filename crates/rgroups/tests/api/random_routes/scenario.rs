@@ -156,16 +156,13 @@ fn has_state(app: &App) -> bool {
 
 async fn leave(app: App) {
     let began = app.now();
-    app.shared().history.leaves.push(began.elapsed);
     let result = app.channel().shutdown(secs(30)).await;
     if result.is_ok() {
-        app.shared().history.leaves.retain(|at| *at != began.elapsed);
         app.count("graceful leave");
         app.set_status(Status::Left);
         check_drain(&app, began);
     }
-    let is_excused = app.is_after_fault() || app.may_have_blocked_a_leave();
-    app.expect("leave-succeeds", result.is_ok() || is_excused, result);
+    app.expect("leave-succeeds", result.is_ok() || app.is_after_fault(), result);
 }
 
 /// Requires that the subscriptions have finished the messages that they had read by `began`.

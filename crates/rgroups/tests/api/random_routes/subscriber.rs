@@ -193,9 +193,7 @@ impl Subscriber {
                 Behaviour::Failing if misbehaves => self.subscription.fail(),
                 Behaviour::Hanging if misbehaves && hangs < MAX_HANGS => {
                     hangs += 1;
-                    let (now, duration) = (app.net.elapsed(), ms(app.pick(&[500, 1_500, 3_500])));
-                    app.shared().history.hangs.push(now..now + duration);
-                    sleep(duration).await;
+                    sleep(ms(app.pick(&[500, 1_500, 3_500]))).await;
                     worker.record_consumed(payload.0);
                 }
                 Behaviour::Panicking if misbehaves => {
@@ -226,9 +224,7 @@ impl Subscriber {
             Gap::Overflow { .. } => ("gap: overflow", self.behaviour == Behaviour::DropOldest),
             Gap::CutOff => ("gap: cut off", self.behaviour == Behaviour::Hanging),
             Gap::Separated => ("gap: separated", app.is_after_fault()),
-            Gap::MemberLost { .. } => {
-                ("gap: member lost", app.is_after_fault() || app.may_have_blocked_a_leave())
-            }
+            Gap::MemberLost { .. } => ("gap: member lost", app.is_after_fault()),
             Gap::Dropped { .. } => ("gap: dropped", app.may_lose_messages()),
             // The oracles also require a hole in the state, which only the whole history shows.
             Gap::MissingFromState { .. } => ("gap: missing from state", app.may_lose_messages()),

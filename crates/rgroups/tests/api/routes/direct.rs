@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rgroups::codec::Raw;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
-use rgroups::{AckOptions, Channel, ChannelBuilder, Config, SyncLevel};
+use rgroups::{AckOptions, Channel, ChannelBuilder, CloseError, Config, SyncLevel};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::{sleep, timeout};
@@ -418,6 +418,33 @@ fn close_that_gives_up_on_messages_causes_a_gap() {
             assert_eq!(item, Err(Gap::MemberLost { member: publisher.address() }));
         });
     }
+}
+
+#[test]
+fn shutdown_waits_for_a_stalled_subscriber_as_long_as_its_timeout_allows() {
+    on_both_transports(async |_net, hosts, [a, b, _c]| {
+        let mut subscription = subscribe(&b, "orders").await;
+        hosts[1].pause(secs(4));
+        topic(&a, "orders").publish(&filled(1)).await.unwrap();
+        assert_eq!(a.shutdown(secs(20)).await, Ok(()));
+        assert_eq!(value(subscription.next().await), Ok(filled(1)));
+        assert!(timeout(secs(30), subscription.next()).await.is_err(), "a gap follows");
+    });
+}
+
+#[test]
+fn shutdown_names_a_stalled_member_within_its_timeout() {
+    on_both_transports(async |net, hosts, [a, b, _c]| {
+        let _subscription = subscribe(&b, "orders").await;
+        hosts[1].pause(secs(6));
+        topic(&a, "orders").publish(&filled(1)).await.unwrap();
+        let began = net.elapsed();
+        let Err(CloseError::Undelivered { blocked_on }) = a.shutdown(secs(4)).await else {
+            panic!("the shutdown reports no loss");
+        };
+        assert_eq!(blocked_on, "B");
+        assert!((secs(3)..=ms(4_005)).contains(&(net.elapsed() - began)));
+    });
 }
 
 #[test]

@@ -163,10 +163,15 @@ fn shutdown_refuses_a_request_that_a_later_one_has_overtaken() {
 
 #[test]
 fn replies_to_totally_ordered_calls_are_bounded_and_keep_the_calls_in_order() {
+    assert_ordered_replies_are_bounded(Config::tcp([]));
+    assert_ordered_replies_are_bounded(Config::udp());
+}
+
+fn assert_ordered_replies_are_bounded(config: Config) {
     const LEN: usize = 200_000;
     const NUMBERED: Method<usize, Bytes> = Method::new("numbered").limit(1);
     simulate(async |net| {
-        let config = Config::tcp([]).with_total_order().unwrap();
+        let config = config.with_total_order().unwrap();
         let builder = |name| net.host(name).builder_with(config.clone());
         let started = Arc::<Mutex<Vec<usize>>>::default();
         let log = Arc::clone(&started);
@@ -204,10 +209,10 @@ struct Overload {
 }
 
 /// Requests replies for 30 s at twice the rate of the link, which carries 187 of them in half of that time.
-fn overload_link(timeout_ms: u64, cancels: bool, in_order: bool) -> Overload {
+fn overload_link(config: &Config, timeout_ms: u64, cancels: bool, in_order: bool) -> Overload {
     let result = Arc::<Mutex<Overload>>::default();
     simulate(async |net| {
-        let builder = |name| net.host(name).builder_with(Config::tcp([]));
+        let builder = |name| net.host(name).builder_with(config.clone());
         let mut server = serve(builder("server"), &Arc::default());
         if in_order {
             server = server.serve_in_order();
@@ -249,13 +254,17 @@ fn method_whose_replies_overload_the_link_works_at_its_capacity() {
         (3_000, false, true),
         (1_000, true, false),
     ] {
-        results.push(overload_link(timeout_ms, cancels, in_order));
+        for config in [Config::tcp([]), Config::udp()] {
+            results.push(overload_link(&config, timeout_ms, cancels, in_order));
+        }
     }
     assert!(results.iter().all(|result| result.succeeded >= 150), "{results:?}");
 }
 
 #[test]
 fn requests_that_keep_waiting_for_earlier_replies_are_refused() {
-    let result = overload_link(10_000, false, false);
-    assert!(result.succeeded >= 150 && result.refused >= 150, "{result:?}");
+    for config in [Config::tcp([]), Config::udp()] {
+        let result = overload_link(&config, 10_000, false, false);
+        assert!(result.succeeded >= 150 && result.refused >= 150, "{result:?}");
+    }
 }
