@@ -50,8 +50,10 @@ fn direct_topic_works_beside_a_java_member_which_receives_none_of_it() {
     for transport in ["udp", "tcp"] {
         let world = TestGroup::new(transport);
         let java = java(&world);
-        let publisher = block_on(builder(&world, "P").join(&world.cluster)).expect("joins");
-        let mut joiner = builder(&world, "S");
+        let config = Config::from_xml(&world.plan("<RSVP/>")).expect("JGroups' file");
+        let builder = |name| Channel::builder(config.clone()).name(name);
+        let publisher = block_on(builder("P").join(&world.cluster)).expect("joins");
+        let mut joiner = builder("S");
         let mut news = joiner.subscribe::<String>("news");
         let subscriber = block_on(joiner.join(&world.cluster)).expect("joins");
         java.expect_line("^view 2 J,P,S$");
