@@ -17,10 +17,7 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
         let (listener, address) = web::bind(address).await?;
         let extra = web::Extra::Monitor(Arc::clone(&monitor));
         web::spawn(listener, &a.http.http_host, (&a.cluster, config), extra);
-        match json {
-            true => output::object("page", json!({"url": format!("http://{address}/")})),
-            false => output::line(&format!("** cluster page: http://{address}/")),
-        }
+        web::print_page_url(address, json);
     }
     if let Some(address) = a.http_monitor {
         let (listener, address) = web::bind(address).await?;

@@ -5,7 +5,9 @@ use crate::failure::Failure;
 use crate::json::{self, Json};
 use crate::signals::{Signals, leave};
 use crate::{join, members, output, values};
-use rgroups::rpc::{CallError, CallOptions, JavaClass, Method, RpcError, Targets, ValueCall};
+use rgroups::rpc::{
+    CallError, CallOptions, JavaClass, Method, RoutedOptions, RpcError, Targets, ValueCall,
+};
 use rgroups::{Address, Channel, Diagnose, ObjectValue};
 use serde_json::{Value, json};
 
@@ -83,6 +85,15 @@ fn call(method: &str, args: &[String]) -> Result<ValueCall, Failure> {
 
 async fn request(a: &RequestArgs, call: Request, json: bool, ch: &Channel) -> Result<u8, Failure> {
     members::wait_for(a.members, a.join.join_timeout, ch).await?;
+    if let (Request::Typed(method, argument), true) = (&call, a.any) {
+        output::await_names(ch, &ch.view()).await;
+        let options =
+            RoutedOptions::default().with_timeout(a.timeout).with_headers(a.headers.to_headers());
+        let result = ch.call_any_worker(*method, argument, options).await;
+        let (worker, response) = result.map_err(|e| Failure::from(e).context("request failed"))?;
+        show(ch, worker, &response, json);
+        return Ok(if response.is_ok() { 0 } else { 5 });
+    }
     let to = match &a.to {
         Some(name) => Targets::from(members::resolve(ch, name).await?),
         None => {

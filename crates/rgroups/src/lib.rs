@@ -45,6 +45,7 @@
 //! | membership | [`Channel::views`], [`ChannelBuilder::metadata`] |
 //! | publish/subscribe | [`topic`] |
 //! | remote procedure calls | [`rpc`] |
+//! | jobs for any worker, and state by key | [`Channel::call_any`], [`shards`] |
 //! | coordination | [`Lock`], [`Semaphore`], [`Election`], [`Counter`], [`Map`] |
 //! | health checks and Prometheus metrics | [`Monitor`] (cargo features `metrics` and `axum`) |
 //! | authentication and encryption | [`security`] |
@@ -80,6 +81,10 @@
 //! - Decoders of Java classes: `ChannelBuilder::decoders`, and the reader and writer of [`streamable`].
 //! - What the `rgroups` command uses for diagnosis, such as `Channel::inspect` and `Config::explain`.
 
+// The module `shards` names this crate as any user does, which shows that it needs only the public API.
+#[cfg(feature = "store")]
+extern crate self as rgroups;
+
 mod channel;
 pub mod codec;
 mod config;
@@ -99,6 +104,8 @@ mod panic;
 pub mod protocol;
 pub mod security;
 mod services;
+#[cfg(feature = "store")]
+pub mod shards;
 pub mod streamable;
 mod sync;
 #[cfg(feature = "testing")]
@@ -108,8 +115,8 @@ mod watch;
 
 pub use channel::events::Events;
 pub use channel::{
-    AckOptions, Channel, ChannelBuilder, Driver, Pump, RoleViews, SyncEnd, SyncLevel, SyncOutcome,
-    Views,
+    AckOptions, AnnotationsTooLarge, Channel, ChannelBuilder, Driver, Pump, RoleViews,
+    ShutdownGuard, SyncEnd, SyncLevel, SyncOutcome, Views,
 };
 pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
@@ -122,10 +129,11 @@ pub use rgroups_core::types::metadata::MetadataError;
 #[cfg(feature = "store")]
 pub use services::coordination::{
     Campaign, ConflictingStore, CoordinationError, CoordinationErrorKind, Counter, Election,
-    JobFailure, Leader, Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss, LockStatus, Map,
-    MapChanges, MapEvent, MapReplica, Page, PageCursor, ParseStoreIdError, Semaphore, StoreBackup,
-    StoreCopy, StoreId, StoreObject, StoreObjectKind, StoreObjectState, StoreObjects, StoreRole,
-    StoreStatus, StoreStatuses, Transaction, TransactionOutcome, Versioned, Voter,
+    EntryGuard, JobFailure, Leader, Leaders, Listing, Lock, LockGuard, LockHolder, LockLoss,
+    LockStatus, Map, MapChanges, MapEvent, MapReplica, Page, PageCursor, ParseStoreIdError,
+    Semaphore, StoreBackup, StoreCopy, StoreId, StoreObject, StoreObjectKind, StoreObjectState,
+    StoreObjects, StoreRole, StoreStatus, StoreStatuses, Transaction, TransactionOutcome,
+    Versioned, Voter,
 };
 #[cfg(feature = "jgroups-objects")]
 pub use services::jgroups;
@@ -182,10 +190,8 @@ mod guide {
     struct Readme;
     #[doc = include_str!("../../../docs/guide/tutorial.md")]
     struct Tutorial;
-    #[doc = include_str!("../../../docs/guide/recipes/presence.md")]
-    struct Presence;
-    #[doc = include_str!("../../../docs/guide/recipes/shard-ownership.md")]
-    struct ShardOwnership;
+    #[doc = include_str!("../../../docs/guide/sharing-work.md")]
+    struct SharingWork;
     #[doc = include_str!("../../../docs/guide/recipes/singleton-job.md")]
     struct SingletonJob;
     #[doc = include_str!("../../../docs/guide/recipes/state-machine.md")]

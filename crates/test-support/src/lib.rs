@@ -1,6 +1,7 @@
 //! Helpers for tests that run processes: on loopback ports of their own ([`Net`]), or in network
 //! namespaces ([`Topology`]).
 
+mod browser;
 pub mod http;
 mod net;
 mod process;
@@ -8,6 +9,7 @@ mod program;
 mod topology;
 mod workload;
 
+pub use browser::Browser;
 pub use net::Net;
 pub use process::{CHILD_ENV, CommandOutput, Proc, TIMEOUT, eventually, names};
 pub use program::Program;

@@ -1,7 +1,9 @@
 //! Arguments of `view`, `status` and `leader`, which query a cluster without joining it.
 
+use super::http::address;
 use super::{ConnectionArgs, duration};
 use clap::Args;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -19,6 +21,12 @@ pub(crate) struct StatusArgs {
     /// Number of view changes in the text output.
     #[arg(long, default_value_t = 10, value_name = "N")]
     pub(crate) history: usize,
+    /// Serve the cluster page on this address, until interrupted. A port alone binds to loopback.
+    #[arg(long, value_parser = address, value_name = "[IP:]PORT", conflicts_with_all = ["follow", "history"])]
+    pub(crate) http: Option<SocketAddr>,
+    /// Host names under which browsers may open the page, besides localhost and IP addresses.
+    #[arg(long, value_delimiter = ',', value_name = "NAME", requires = "http")]
+    pub(crate) http_host: Vec<String>,
     #[command(flatten)]
     pub(crate) observe: ObserveArgs,
 }

@@ -1,6 +1,7 @@
 //! The state of a cluster, combined from the reports of its members. `docs/reference/http.md`
 //! specifies the JSON form. Text is unescaped, and must be escaped wherever it is displayed.
 
+use super::shards::{self, ShardSet};
 use super::timeline::{self, Change, Removed};
 use super::topics::{self, Topic};
 use crate::failure::Failure;
@@ -28,6 +29,7 @@ pub(crate) struct Snapshot {
     pub(super) topics: Vec<Topic>,
     /// Whether the cluster has further topics.
     pub(super) topics_truncated: bool,
+    pub(super) shards: Vec<ShardSet>,
     pub(super) removed: Vec<Removed>,
     /// Newest first.
     pub(super) timeline: Vec<Change>,
@@ -101,6 +103,7 @@ pub(super) struct Details {
     /// `None` until there are two samples.
     pub(super) rates: Option<Rates>,
     peers: Vec<Peer>,
+    annotations: BTreeMap<String, String>,
 }
 
 /// Changes per second since the previous sample.
@@ -175,6 +178,7 @@ impl Snapshot {
         let (timeline, mut removed) = timeline::build(views, &names);
         removed.retain(|removed| members.iter().all(|member| member.id != removed.id));
         let (topics, topics_truncated) = topics::build(views, &members);
+        let shards = shards::build(views, &members);
         Self {
             schema: 1,
             ts: output::timestamp(),
@@ -185,10 +189,12 @@ impl Snapshot {
                 .into_iter()
                 .chain(problems(&members))
                 .chain(store_conflict(views))
+                .chain(shards.iter().filter_map(ShardSet::problem))
                 .collect(),
             groups,
             topics,
             topics_truncated,
+            shards,
             members,
             removed,
             timeline,
@@ -382,6 +388,7 @@ impl Details {
             max_credit: report.max_credit,
             rates: before.and_then(|before| Rates::between(before, report)),
             peers: report.peers.iter().filter_map(peer).collect(),
+            annotations: report.annotations.clone(),
         }
     }
 }

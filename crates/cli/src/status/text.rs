@@ -35,6 +35,10 @@ pub(super) fn render(snapshot: &Snapshot, history: usize) -> String {
         lines.push(String::new());
         lines.extend(topic_table(snapshot));
     }
+    if !snapshot.shards.is_empty() {
+        lines.push(String::new());
+        lines.extend(shard_table(snapshot));
+    }
     if !snapshot.removed.is_empty() {
         lines.extend([String::new(), "Removed in the last 10 minutes:".to_owned()]);
         let rows =
@@ -104,6 +108,19 @@ fn topic_table(snapshot: &Snapshot) -> Vec<String> {
         lines.push(format!("Only the {count} topics with the oldest unread messages are listed."));
     }
     lines
+}
+
+fn shard_table(snapshot: &Snapshot) -> Vec<String> {
+    let mut rows = vec![["SHARDS", "COUNT", "UNOWNED", "HOSTS"].map(str::to_owned)];
+    for set in &snapshot.shards {
+        let mut hosts = Vec::new();
+        for host in &set.hosts {
+            hosts.push(format!("{} ({})", snapshot.members[host.member].name, host.shards));
+        }
+        let hosts = if hosts.is_empty() { "-".to_owned() } else { hosts.join(", ") };
+        rows.push([set.name.clone(), set.count.to_string(), set.unowned.len().to_string(), hosts]);
+    }
+    table(rows)
 }
 
 /// Returns the unit, in seconds, to which an uptime is rounded down.

@@ -1,4 +1,4 @@
-//! The HTTP server of `node` and `up`: the cluster page and its API (`docs/reference/http.md`).
+//! The HTTP server of `node`, `status` and `up`: the cluster page and its API (`docs/reference/http.md`).
 
 mod access;
 mod feed;
@@ -9,6 +9,7 @@ pub(crate) use server::bind;
 
 use self::access::HostPolicy;
 use self::feed::Feed;
+use crate::output;
 use crate::up::control::{self, Reply, Request};
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{StatusCode, header};
@@ -21,6 +22,7 @@ use hyper_util::service::TowerToHyperService;
 use rgroups::{Config, Monitor};
 use serde_json::json;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 
@@ -36,6 +38,7 @@ const MAX_ACTION_BYTES: usize = 4_096;
 
 /// The routes that a command serves besides the page.
 pub(crate) enum Extra {
+    None,
     /// Metrics and health of a node. The monitor is set once the node has joined.
     Monitor(Arc<OnceLock<Monitor>>),
     /// The fault injection of `up`.
@@ -59,6 +62,7 @@ pub(crate) fn spawn(
     }
     let mut paths = vec!["/api/v1/cluster", "/api/v1/events"];
     match extra {
+        Extra::None => {}
         Extra::Monitor(monitor) => {
             paths.extend(MONITOR_PATHS);
             router = router.merge(monitor_routes(monitor));
@@ -73,6 +77,14 @@ pub(crate) fn spawn(
     }
     let index = Json(json!({"schema": 1, "paths": paths}));
     spawn_router(listener, hosts, router.route("/api/v1", get(index)));
+}
+
+pub(crate) fn print_page_url(address: SocketAddr, json: bool) {
+    if json {
+        output::object("page", json!({"url": format!("http://{address}/")}));
+    } else {
+        output::line(&format!("** cluster page: http://{address}/"));
+    }
 }
 
 /// Like [`spawn`], but serves only metrics and health.

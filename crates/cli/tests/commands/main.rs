@@ -1,6 +1,5 @@
 //! Tests that run the `rgroups` command.
 
-mod browser;
 mod forge;
 mod nodes;
 
@@ -22,6 +21,7 @@ mod probe;
 mod request;
 mod secrets;
 mod security;
+mod sharing;
 mod stack_files;
 mod state;
 mod store;

@@ -1,9 +1,9 @@
 //! The cluster page of `up` in a real browser.
 
 use crate::RGROUPS;
-use crate::browser::Browser;
 use crate::operations::page_url;
 use crate::up::Up;
+use rgroups_test_support::Browser;
 use rgroups_test_support::{Net, TIMEOUT, eventually};
 use serde_json::json;
 

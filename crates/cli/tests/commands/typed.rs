@@ -25,7 +25,7 @@ enum OrderError {
 const RESERVE: Method<Order, (u32, Option<String>), OrderError> = Method::new("reserve");
 const APPLES: &str = r#"{"item": "apple", "quantity": 3}"#;
 
-fn builder(net: &Net, name: &str) -> ChannelBuilder {
+pub(crate) fn builder(net: &Net, name: &str) -> ChannelBuilder {
     let settings = net.settings().filter_map(|s| s.strip_prefix("-DUDP.")?.split_once('='));
     let config = settings.fold(Config::udp(), |c, (name, value)| {
         c.set("UDP", name, value).expect("a valid setting")

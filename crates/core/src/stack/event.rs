@@ -401,6 +401,11 @@ pub enum RouteEvent {
         /// The operation.
         op: OpId,
     },
+    /// Requests a [notice](crate::protocols::routes::Servers) whenever the members that have subscribed to
+    /// the route of a method change. Initially, none is taken to have.
+    WatchServers(Route),
+    /// Ends those notices.
+    UnwatchServers(Route),
     /// From RPC: the caller waits no longer for a reply that may be unsent.
     CancelReply {
         /// The receiver of the reply.

@@ -26,6 +26,7 @@ const LIBRARY: &[&str] = &[
     "diag",
     "channel",
     "services",
+    "shards",
     "testing",
 ];
 

@@ -1,5 +1,6 @@
 //! Configures a channel and joins a cluster.
 
+use super::join_hooks::JoinHooks;
 use super::{Channel, Owner, Pump};
 use crate::Address;
 use crate::channel::events::Events;
@@ -117,6 +118,7 @@ struct Prepared {
     driver: Driver,
     simulation: Option<(Arc<dyn SimulatedHost>, Arc<dyn SimulatedPort>)>,
     extensions: Vec<Arc<dyn Extension>>,
+    join_hooks: JoinHooks,
 }
 
 impl Prepared {
@@ -135,6 +137,7 @@ impl Prepared {
     /// Starts the member, and waits for its first view and for its services.
     async fn join(mut self) -> Result<Channel, ConnectError> {
         let extensions = std::mem::take(&mut self.extensions);
+        let join_hooks = std::mem::take(&mut self.join_hooks);
         for extension in &extensions {
             if let Some(startup) = extension.startup(&self.owner.shared) {
                 startup.await?;
@@ -149,6 +152,7 @@ impl Prepared {
             }
         }
         extensions.iter().for_each(|extension| extension.joined(&channel));
+        join_hooks.run(&channel).await?;
         Ok(channel)
     }
 }
@@ -163,6 +167,7 @@ pub struct ChannelBuilder {
     host: Option<Arc<dyn SimulatedHost>>,
     /// The settings of services, and the subscriptions.
     extensions: Vec<Arc<dyn Extension>>,
+    pub(super) join_hooks: JoinHooks,
     metadata: std::collections::BTreeMap<String, String>,
     pub(crate) is_administrative: bool,
     pub(crate) serves_in_order: bool,
@@ -183,6 +188,7 @@ impl ChannelBuilder {
             runtime: None,
             host: None,
             extensions: Vec::new(),
+            join_hooks: JoinHooks::default(),
             metadata: std::collections::BTreeMap::new(),
             is_administrative: false,
             serves_in_order: false,
@@ -436,10 +442,11 @@ impl ChannelBuilder {
     /// Returns a [`ConnectError`] if the configuration or cluster name is invalid, or a socket or
     /// other OS resource is unavailable.
     pub fn connect_pumped(self, cluster: &str) -> Result<(Pump, Events), ConnectError> {
-        let Prepared { member, owner, extensions, .. } =
+        let Prepared { member, owner, extensions, join_hooks, .. } =
             self.prepare_as(NodeKind::Member, cluster, None)?;
         let channel = Channel::new(Arc::clone(&owner));
         extensions.iter().for_each(|extension| extension.joined(&channel));
+        join_hooks.run_in_background(channel);
         let events = Events::new(Arc::clone(&owner));
         Ok((Pump::new(member, owner), events))
     }
@@ -658,6 +665,7 @@ impl ChannelBuilder {
             driver: self.driver,
             simulation,
             extensions: self.extensions,
+            join_hooks: self.join_hooks,
         })
     }
 }

@@ -2,27 +2,32 @@
 
 #[cfg(feature = "unstable")]
 mod admin;
+mod annotations;
 mod builder;
 pub(crate) mod events;
 mod evict;
 #[cfg(feature = "unstable")]
 mod inspect;
+mod join_hooks;
 mod pump;
 mod send;
 mod settings;
 mod shutdown;
 mod state;
 mod sync;
+mod tasks;
 mod views;
 
 #[cfg(feature = "unstable")]
 pub use admin::Admin;
+pub use annotations::AnnotationsTooLarge;
 pub(crate) use builder::Extension;
 #[cfg(feature = "store")]
 pub(crate) use builder::Wait;
 pub use builder::{ChannelBuilder, Driver};
 pub use pump::Pump;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
+pub use tasks::ShutdownGuard;
 pub use views::{RoleViews, Views};
 
 use crate::driver::shared::Shared;

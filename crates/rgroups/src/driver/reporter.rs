@@ -111,6 +111,7 @@ impl Reporter {
             topics: worst_topics(shared, backlogs),
             topic_count: shared.routes.topic_count(),
             topic_hashes: Vec::new(),
+            annotations: BTreeMap::new(),
             max_credit: inspection.multicast_credits.iter().map(|account| account.max).max(),
             peers: peers(node, &inspection),
             names: mentioned(&history).into_iter().filter_map(name).collect(),

@@ -90,6 +90,19 @@ impl Services {
         self.all().iter().find_map(downcast)
     }
 
+    /// Returns the service of type `S`, and creates it if there is none. Returns `None` after the member
+    /// has ended.
+    pub(crate) fn get_or_insert_with<S: Service>(&self, new: impl FnOnce() -> S) -> Option<Arc<S>> {
+        let mut guard = self.lock();
+        let list = guard.as_mut()?;
+        if let Some(service) = list.iter().find_map(downcast) {
+            return Some(service);
+        }
+        let service = Arc::new(new());
+        *list = list.iter().cloned().chain([Arc::clone(&service) as Arc<dyn Service>]).collect();
+        Some(service)
+    }
+
     /// Drops all services, and refuses new ones.
     pub(super) fn close(&self) {
         let services = self.lock().take();
@@ -109,5 +122,8 @@ impl Services {
 }
 
 fn downcast<S: Service>(service: &Arc<dyn Service>) -> Option<Arc<S>> {
+    if !(&**service as &dyn Any).is::<S>() {
+        return None;
+    }
     (Arc::clone(service) as Arc<dyn Any + Send + Sync>).downcast().ok()
 }

@@ -48,7 +48,6 @@ impl Work {
         self.changed.modify(|()| self.draining.store(true, SeqCst));
     }
 
-    #[cfg(feature = "store")]
     pub(crate) async fn draining(&self) {
         self.changed.wait_for(|()| self.is_draining().then_some(())).await;
     }

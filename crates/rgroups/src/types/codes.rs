@@ -290,6 +290,12 @@ pub const ALL: &[Code] = &[
         "allow more time in Channel::shutdown, or make the handlers finish sooner",
     ),
     code(
+        "RG0321",
+        None,
+        "a join hook failed, such as that of a shard host, so the member has left again",
+        "fix the cause that the message names",
+    ),
+    code(
         "RG0402",
         Some("JGRP000032"),
         "the destination's IP address and port are unknown",
@@ -754,6 +760,18 @@ pub const ALL: &[Code] = &[
         "check the name of the role, or wait until such a member has joined",
     ),
     code(
+        "RG0816",
+        None,
+        "no member served the method by the deadline of a call to any worker",
+        "check the method's name, and that a member which serves it is running",
+    ),
+    code(
+        "RG0817",
+        None,
+        "all workers of the method were busy until the deadline of a call",
+        "add workers, raise the method's limit, or allow more time; the request was not executed",
+    ),
+    code(
         "RG0901",
         None,
         "the stack has no COUNTER protocol",
@@ -915,6 +933,30 @@ pub const ALL: &[Code] = &[
         None,
         "a transaction or a listing has an invalid argument",
         "create a transaction and its maps from the same channel, and list at least one item per page",
+    ),
+    code(
+        "RG0971",
+        None,
+        "a held map entry could not be written again or removed",
+        "fix the cause that the message names; unless its fence has ended, the member keeps trying",
+    ),
+    code(
+        "RG0980",
+        None,
+        "this member and the cluster have different numbers of shards under one name",
+        "use the same number everywhere; to change it, give the shards a new name",
+    ),
+    code(
+        "RG0981",
+        None,
+        "no member owned the shard of a key by the deadline of a call",
+        "run `rgroups status`, and check that a host of the shards is running and reaches the store",
+    ),
+    code(
+        "RG0982",
+        None,
+        "a shard could not be loaded or saved",
+        "fix the cause that the message names; loading is repeated, but unsaved state is lost",
     ),
     code(
         "RG1001",

@@ -170,6 +170,14 @@ pub enum ConnectError {
         /// The rule that the entry violates.
         reason: crate::MetadataError,
     },
+    /// A [join hook](crate::ChannelBuilder::on_join) failed, so the member has left again.
+    #[error("failed to join cluster {cluster:?}: {source}")]
+    Hook {
+        /// The cluster name.
+        cluster: String,
+        /// The hook's error.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     /// The member joined, but failed to fetch the state.
     #[error(transparent)]
     State(#[from] crate::StateError),
@@ -192,6 +200,7 @@ impl Diagnose for ConnectError {
             ConnectError::Join { .. } | ConnectError::Closed => "RG0301",
             ConnectError::StackMismatch { .. } => "RG0311",
             ConnectError::Metadata { .. } => "RG0312",
+            ConnectError::Hook { .. } => "RG0321",
         }
     }
 
@@ -228,6 +237,7 @@ impl Diagnose for ConnectError {
                 Some("use the same configuration as the group, or another cluster name".into())
             }
             ConnectError::System(_)
+            | ConnectError::Hook { .. }
             | ConnectError::ClusterName(_)
             | ConnectError::Metadata { .. }
             | ConnectError::Store { .. } => crate::codes::remedy(self.code()),

@@ -55,6 +55,9 @@ pub struct MemberReport {
     /// report is for an observer. See [`MemberReport::subscribes_to`].
     #[serde(skip_serializing_if = "is_default")]
     pub topic_hashes: Vec<u32>,
+    /// The application's [annotations](crate::Channel::annotate).
+    #[serde(skip_serializing_if = "is_default")]
+    pub annotations: BTreeMap<String, String>,
     /// The multicast credit that each member grants at most, in bytes; `None` without MFC.
     pub max_credit: Option<u64>,
     /// This member's relation to each member of its view, including itself. At most 256 are listed,
@@ -387,7 +390,7 @@ mod tests {
         "bytes": {"sent": 5, "received": 6}, "retransmit_requests": {"sent": 7, "received": 8},
         "retransmissions": 9, "suspicions": 10, "blocked": {"secs": 3, "nanos": 4},
         "topics": {"t": {"unread_bytes": 1, "oldest_unread": {"secs": 2, "nanos": 3}}},
-        "topic_count": 40, "backlogged_topics": 1, "topic_hashes": [4],
+        "topic_count": 40, "backlogged_topics": 1, "topic_hashes": [4], "annotations": {"k": "v"},
         "unread_bytes": 11, "max_credit": 12, "names": {M: "A"},
         "peers": [{"peer": M, "credit": 1, "is_blocking": true, "undelivered": 2,
             "is_suspected": true}],

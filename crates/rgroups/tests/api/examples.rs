@@ -2,10 +2,14 @@
 
 #[path = "../../examples/counter.rs"]
 mod counter;
+#[path = "../../examples/job_pool.rs"]
+mod job_pool;
 #[path = "../../examples/lock.rs"]
 mod lock;
 #[path = "../../examples/map.rs"]
 mod map;
+#[path = "../../examples/rate_limiter.rs"]
+mod rate_limiter;
 #[path = "../../examples/rpc.rs"]
 mod rpc;
 #[path = "../../examples/state_transfer.rs"]
@@ -34,6 +38,16 @@ fn counter_example_issues_unique_tickets() {
 #[test]
 fn lock_example_loses_no_write() {
     lock::main().expect("no write is lost");
+}
+
+#[test]
+fn job_pool_example_finishes_every_job_once() {
+    job_pool::main().expect("all jobs are done");
+}
+
+#[test]
+fn rate_limiter_example_keeps_its_limit_while_instances_change() {
+    rate_limiter::main().expect("the limit holds");
 }
 
 #[test]

@@ -203,6 +203,7 @@ impl Cluster {
             only_unicasts: false,
             began: None,
             is_refused_in_drain: false,
+            queueing: Default::default(),
         };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));

@@ -66,6 +66,7 @@ impl Cluster {
             only_unicasts: false,
             began: None,
             is_refused_in_drain: false,
+            queueing: Default::default(),
         };
         self.submit(incarnation, call.command(op, Some(within)));
         Some(change_id)

@@ -150,6 +150,17 @@ function drawTopics() {
   show('topics', table(columns, snapshot.topics.map(row)));
 }
 
+function drawShards() {
+  const columns = [['Name'], ['Shards', 'number'], ['Without an owner', 'number'], ['Shards per host', 'wrap']];
+  const row = set => {
+    const hosts = set.hosts.map(host => `${clip(snapshot.members[host.member].name)} (${host.shards})`);
+    const unowned = set.unowned.length > 0 ? badge('no_response', String(set.unowned.length)) : '0';
+    return [clip(set.name), String(set.count), unowned, hosts.join(', ') || '–'];
+  };
+  $('shards-panel').hidden = snapshot.shards.length === 0;
+  show('shards', table(columns, snapshot.shards.map(row)));
+}
+
 function arrow([x1, y1], [x2, y2], gap) {
   const length = Math.hypot(x2 - x1, y2 - y1) - gap;
   const transform = `translate(${x1} ${y1}) rotate(${(Math.atan2(y2 - y1, x2 - x1) * 180) / Math.PI})`;
@@ -255,6 +266,7 @@ function update(next) {
   drawHeadline();
   drawMembers();
   drawTopics();
+  drawShards();
   show('graph', snapshot.groups.map(ring));
   drawMatrix();
   drawTimeline();

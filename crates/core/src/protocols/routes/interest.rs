@@ -227,6 +227,10 @@ impl PeerInterest {
         routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
     }
 
+    pub(super) fn is_incomplete(&self) -> bool {
+        matches!(self, Self::Incomplete(_))
+    }
+
     pub(super) fn complete(&mut self) {
         if let Self::Incomplete(routes) = self {
             *self = Self::Complete(core::mem::take(routes));

@@ -10,6 +10,7 @@
 //!   `wait_list`, and `stalls` handles the windows that stay full.
 //! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
 //! - `receiving` handles the frames of the peers, and `accounts` returns their credit.
+//! - `servers` reports the members that serve a method.
 //! - `fan_out` finds the topics that should be broadcast.
 
 mod accounts;
@@ -19,6 +20,7 @@ mod publishing;
 mod queue_limit;
 mod receiving;
 mod scheduler;
+mod servers;
 mod session;
 mod stalls;
 mod subscribing;
@@ -30,6 +32,7 @@ mod waiting;
 mod windows;
 
 pub use fan_out::CostlyFanOut;
+pub use servers::Servers;
 pub use windows::RESERVE_PER_ROUTE;
 
 use crate::protocols::flow::{MfcConfig, SlowMember, UfcConfig};
@@ -52,6 +55,7 @@ use core::time::Duration;
 use fan_out::FanOutMonitor;
 use interest::OwnInterest;
 use publishing::OpenChunk;
+use servers::WatchedMethods;
 use session::Session;
 use subscribing::PendingSubscribe;
 use target::Target;
@@ -185,6 +189,7 @@ pub struct Routes {
     interest: OwnInterest,
     /// The subscribes that wait for confirmations, oldest first.
     subscribes: VecDeque<PendingSubscribe>,
+    watched_methods: WatchedMethods,
     waiting: WaitingMessages,
     /// Whether a waiting message may fit now.
     may_admit: bool,
@@ -273,6 +278,7 @@ impl Routes {
             self.open_session(peer, next, is_reunited, cx);
         }
         self.early_peers.retain(|peer| !view.contains(*peer) && self.sessions.contains_key(peer));
+        self.watched_methods.note_peer_change();
         self.waiting.streams.wake_all();
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);
@@ -286,6 +292,7 @@ impl Routes {
         }
         self.close_chunk();
         self.complete_subscribes(cx);
+        self.watched_methods.report(&self.sessions, cx);
         let frame_len = frame_len(cx);
         let mut needs_check = false;
         self.has_backlog = false;
@@ -413,6 +420,15 @@ impl Protocol for Routes {
             }
             (Dir::Down, Event::Route(RouteEvent::AwaitInterest { route, op })) => {
                 self.await_interest(route.as_ref(), *op, cx);
+                return Flow::Stop;
+            }
+            (Dir::Down, Event::Route(RouteEvent::WatchServers(method))) => {
+                self.watched_methods.watch(method);
+                self.watched_methods.report(&self.sessions, cx);
+                return Flow::Stop;
+            }
+            (Dir::Down, Event::Route(RouteEvent::UnwatchServers(method))) => {
+                self.watched_methods.unwatch(method);
                 return Flow::Stop;
             }
             (Dir::Down, Event::Route(RouteEvent::CancelReply { caller, id })) => {

@@ -170,6 +170,7 @@ impl Routes {
                 session.interest.add(read_hashes(&payload)?);
                 if is_last {
                     session.interest.complete();
+                    self.watched_methods.note_peer_change();
                     self.waiting.streams.wake_all();
                 }
             }
@@ -177,6 +178,7 @@ impl Routes {
             FrameKind::Unsubscribe => session.interest.remove(read_hashes(&payload)?),
         }
         if let FrameKind::Subscribe | FrameKind::Unsubscribe = kind {
+            self.watched_methods.note_entries(read_hashes(&payload)?);
             self.has_stale_obstacles |= self.waiting.stream_count() > 0;
         }
         session.is_report_requested |=

@@ -149,7 +149,8 @@ impl RpcClient {
         self.by_op.insert(op, id);
         let began = call.began.unwrap_or(cx.now);
         let timeout = timeout.saturating_add(cx.now.since(began));
-        let timing = Timing { began, timeout, may_end_early: wait != Wait::All };
+        let timing =
+            Timing { began, timeout, may_end_early: wait != Wait::All, queueing: call.queueing };
         let body = forms::write_request(&call.invocation, &call.headers, payload_format, timing);
         let requests = self.requests(id, &call, (payload_format, body), &open, target_count, cx);
         self.end_if_done(id, cx);

@@ -7,7 +7,7 @@
 //!
 //! | bytes | request in the rgroups format |
 //! |-------|-------|
-//! | 1 | 1 byte arguments, 2 value arguments; plus 128 with headers, and 64 if the RPC may end before this target responds |
+//! | 1 | 1 byte arguments, 2 value arguments; plus 128 with headers, 64 if the RPC may end before this target responds, and 16 or 32 if it may wait for a handler only briefly or not at all |
 //! | clong | the caller's timeout, in milliseconds |
 //! | clong | the start of the RPC on the caller's monotonic clock, in microseconds |
 //! | 4 + n | with headers: their length and their encoding |
@@ -15,13 +15,13 @@
 //!
 //! | bytes | response in the rgroups format |
 //! |-------|-------|
-//! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state, 6 shutting down, 7 typed error |
+//! | 1 | RSP: 1 bytes, 2 value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 malformed, 4 covered by the state, 5 missing from the state, 6 shutting down, 7 typed error, 8 busy |
 //! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str message; typed error: its bytes |
 //!
 //! docs/reference/wire-format.md describes the notation. Error codes 4 and 5 answer requests that
 //! state transfer marked with `Hints::IN_STATE` and `Hints::MISSING_FROM_STATE`.
 
-use super::{CallAnswer, Failure, Invocation, Reply};
+use super::{CallAnswer, Failure, Invocation, Queueing, Reply};
 use crate::Time;
 use crate::wire::foreign::Decoders;
 use crate::wire::header::CorrelatorKind;
@@ -47,6 +47,8 @@ pub(crate) enum PayloadFormat {
 
 const BYTES: u8 = 1;
 const VALUES: u8 = 2;
+const BRIEF_QUEUEING: u8 = 16;
+const NO_QUEUEING: u8 = 32;
 const MAY_END_EARLY: u8 = 64;
 const HAS_HEADERS: u8 = 128;
 const ERROR: u8 = 0;
@@ -57,6 +59,7 @@ const IN_STATE: u8 = 4;
 const MISSING_FROM_STATE: u8 = 5;
 const SHUTTING_DOWN: u8 = 6;
 const TYPED_ERROR: u8 = 7;
+const BUSY: u8 = 8;
 /// The exception message that stands for [`Failure::CoveredByState`] in the JGroups formats, which
 /// rgroups members also use with each other when an RPC has a JGroups target.
 const IN_STATE_TEXT: &str =
@@ -70,6 +73,7 @@ pub(crate) struct Timing {
     pub(crate) timeout: Duration,
     /// Whether the responses of other targets can end the RPC.
     pub(crate) may_end_early: bool,
+    pub(crate) queueing: Queueing,
 }
 
 pub(super) fn write_time(time: Time, out: &mut Vec<u8>) {
@@ -96,6 +100,11 @@ pub(crate) fn write_request(
         if timing.may_end_early {
             kind |= MAY_END_EARLY;
         }
+        kind |= match timing.queueing {
+            Queueing::Unlimited => 0,
+            Queueing::Brief => BRIEF_QUEUEING,
+            Queueing::None => NO_QUEUEING,
+        };
         out.u8(kind);
         out.clong(i64::try_from(timing.timeout.as_millis()).unwrap_or(i64::MAX));
         write_time(timing.began, &mut out);
@@ -182,13 +191,19 @@ fn read_rgroups_request(bytes: &Bytes, decoders: Decoders) -> Option<Request> {
     let kind = r.u8("request").ok()?;
     let timeout = Duration::from_millis(u64::try_from(r.clong("timeout").ok()?).ok()?);
     let began = read_time(&mut r)?;
-    let timing = Timing { began, timeout, may_end_early: kind & MAY_END_EARLY != 0 };
+    let queueing = match kind & (BRIEF_QUEUEING | NO_QUEUEING) {
+        0 => Queueing::Unlimited,
+        BRIEF_QUEUEING => Queueing::Brief,
+        NO_QUEUEING => Queueing::None,
+        _ => return None,
+    };
+    let timing = Timing { began, timeout, may_end_early: kind & MAY_END_EARLY != 0, queueing };
     let mut headers = Bytes::new();
     if kind & HAS_HEADERS != 0 {
         let length = r.u32("headers").ok()? as usize;
         headers = Bytes::copy_from_slice(r.take(length, "headers").ok()?);
     }
-    let invocation = match kind & !(HAS_HEADERS | MAY_END_EARLY) {
+    let invocation = match kind & !(HAS_HEADERS | MAY_END_EARLY | BRIEF_QUEUEING | NO_QUEUEING) {
         BYTES => {
             let method = r.str("method").ok()??;
             Invocation::Bytes { method, args: r.rest() }
@@ -285,6 +300,7 @@ fn encode_failure(failure: &Failure) -> Vec<u8> {
         }
         Failure::ShuttingDown => out.u8(SHUTTING_DOWN),
         Failure::Overloaded => out.u8(OVERLOADED),
+        Failure::Busy => out.u8(BUSY),
         Failure::Unreadable => out.u8(UNREADABLE),
         Failure::CoveredByState => out.u8(IN_STATE),
         Failure::MissingFromState => out.u8(MISSING_FROM_STATE),
@@ -303,7 +319,7 @@ fn exception(answer: &CallAnswer) -> Value {
         Failure::Error { message, .. } => message.as_str(),
         Failure::Typed(_) => "the handler failed",
         Failure::ShuttingDown => "not executed: the member is shutting down",
-        Failure::Overloaded => "overloaded: too many concurrent requests",
+        Failure::Overloaded | Failure::Busy => "overloaded: too many concurrent requests",
         Failure::Unreadable => "failed to decode the request: not a MethodCall with values",
         Failure::CoveredByState => IN_STATE_TEXT,
         Failure::MissingFromState => {
@@ -386,6 +402,7 @@ fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
         TYPED_ERROR => CallAnswer::Failed(Failure::Typed(r.rest())),
         SHUTTING_DOWN => CallAnswer::Failed(Failure::ShuttingDown),
         OVERLOADED => CallAnswer::Failed(Failure::Overloaded),
+        BUSY => CallAnswer::Failed(Failure::Busy),
         UNREADABLE => CallAnswer::Failed(Failure::Unreadable),
         IN_STATE => CallAnswer::Failed(Failure::CoveredByState),
         MISSING_FROM_STATE => CallAnswer::Failed(Failure::MissingFromState),
@@ -426,11 +443,18 @@ mod tests {
     fn requests_match_their_vectors() {
         let invocation = Invocation::Bytes { method: "m".into(), args: "a".into() };
         let timeout = Duration::from_millis(5);
-        for (headers, may_end_early, vector) in [
-            (&b""[..], false, &b"\x01\x01\x05\x01\x07\x01\x00\x01ma"[..]),
-            (b"h", true, b"\xc1\x01\x05\x01\x07\x00\x00\x00\x01h\x01\x00\x01ma"),
+        for (headers, may_end_early, queueing, vector) in [
+            (&b""[..], false, Queueing::Unlimited, &b"\x01\x01\x05\x01\x07\x01\x00\x01ma"[..]),
+            (b"", false, Queueing::Brief, b"\x11\x01\x05\x01\x07\x01\x00\x01ma"),
+            (b"", false, Queueing::None, b"\x21\x01\x05\x01\x07\x01\x00\x01ma"),
+            (
+                b"h",
+                true,
+                Queueing::Unlimited,
+                b"\xc1\x01\x05\x01\x07\x00\x00\x00\x01h\x01\x00\x01ma",
+            ),
         ] {
-            let timing = Timing { began: Time(7_000), timeout, may_end_early };
+            let timing = Timing { began: Time(7_000), timeout, may_end_early, queueing };
             let body = write_request(&invocation, headers, PayloadFormat::Rgroups, timing);
             assert_eq!(body, Body::bytes(vector));
             let request = read_rgroups_request(&vector.into(), Decoders::default()).unwrap();
@@ -453,6 +477,7 @@ mod tests {
             (Failed(Failure::MissingFromState), b"\x05"),
             (Failed(Failure::ShuttingDown), b"\x06"),
             (Failed(Failure::Typed("t".into())), b"\x07t"),
+            (Failed(Failure::Busy), b"\x08"),
         ] {
             let (kind, body) = write_response(&answer, PayloadFormat::Rgroups);
             assert_eq!(body, Body::bytes(vector));

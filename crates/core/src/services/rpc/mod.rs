@@ -94,6 +94,20 @@ pub struct Call {
     /// Whether a target that has announced its [drain](Serve::Drain) certainly refuses the request. The
     /// RPC then does not wait for it.
     pub is_refused_in_drain: bool,
+    /// How long the request may wait for a handler. Only rgroups targets learn this.
+    pub queueing: Queueing,
+}
+
+/// How long a request may wait at its target for a handler, before it fails with [`Failure::Busy`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Queueing {
+    /// For as long as its deadline allows.
+    #[default]
+    Unlimited,
+    /// For a small part of its timeout, because the caller could use another target.
+    Brief,
+    /// It starts at once or not at all.
+    None,
 }
 
 impl ServiceRequest for Call {
@@ -303,6 +317,9 @@ pub enum Failure {
     ShuttingDown,
     /// The request was not executed, because the target is handling too many requests.
     Overloaded,
+    /// The request was not executed, because no handler became free within its [`Queueing`]. This is
+    /// no fault: the caller tries another target.
+    Busy,
     /// The request was not executed, because the target could not decode it.
     Unreadable,
     /// The request was not executed, but the state that the target has just fetched already
@@ -351,6 +368,8 @@ pub struct Requested {
     pub until: Option<Time>,
     /// The timeout of the whole RPC, if the request carries one.
     pub timeout: Option<Duration>,
+    /// How long the request may wait for a handler.
+    pub queueing: Queueing,
     /// Whether the caller waits for the response.
     pub awaited: bool,
     /// Whether the request arrived out of band, and so is unordered relative to the caller's other

@@ -218,6 +218,7 @@ impl RpcServer {
             invocation,
             until,
             timeout: timing.map(|timing| timing.timeout),
+            queueing: timing.map(|timing| timing.queueing).unwrap_or_default(),
             awaited,
             oob: m.has(Flags::OOB),
             multicast: m.is_multicast(),
@@ -406,7 +407,8 @@ fn consume(from: Uuid, receipt: Receipt, disposition: Disposition, cx: &mut Cx<'
 
 fn disposition_of(answer: &CallAnswer) -> Disposition {
     match answer {
-        CallAnswer::Done(_) | CallAnswer::Failed(Failure::Typed(_) | Failure::CoveredByState) => {
+        CallAnswer::Done(_)
+        | CallAnswer::Failed(Failure::Typed(_) | Failure::CoveredByState | Failure::Busy) => {
             Disposition::Handled
         }
         CallAnswer::NoSuchMethod => Disposition::NotSubscribed,
@@ -513,7 +515,8 @@ impl Caller {
         if super::is_direct(cx.local(), member, flags - Flags::OOB - Flags::NO_FC) {
             m.flags -= Flags::OOB;
             // A refusal must not wait for the replies that may have caused it.
-            let is_refusal = answer == CallAnswer::Failed(Failure::Overloaded);
+            let is_refusal =
+                matches!(answer, CallAnswer::Failed(Failure::Overloaded | Failure::Busy));
             let method = if is_refusal { REFUSALS } else { method };
             super::make_direct(&mut m, method, CallRole::Reply { expires: until, id: Some(id) });
         }

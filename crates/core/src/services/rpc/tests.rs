@@ -71,6 +71,7 @@ fn call(c: &mut Cluster, i: usize, spec: CallSpec) -> OpId {
         only_unicasts: false,
         began: None,
         is_refused_in_drain: true,
+        queueing: Default::default(),
     };
     c.command(i, call.command(op, Some(timeout)));
     c.step();
@@ -514,6 +515,7 @@ fn native_request_is_not_multicast_in_a_mixed_view() {
             only_unicasts: false,
             began: None,
             is_refused_in_drain: true,
+            queueing: Default::default(),
         };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
@@ -545,6 +547,7 @@ fn only_rpc_to_all_or_all_others_is_multicast() {
             only_unicasts: false,
             began: None,
             is_refused_in_drain: true,
+            queueing: Default::default(),
         };
         c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();

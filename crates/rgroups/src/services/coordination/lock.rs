@@ -335,8 +335,15 @@ impl LockGuard {
         }
     }
 
-    /// Runs `job` until it completes or the lock is lost. The lease is checked before each poll.
-    pub(super) async fn while_held<F: Future>(&self, job: F) -> Result<F::Output, LockLoss> {
+    /// Runs `job` until it completes or the lock is lost. The lease is checked before each poll, so the job
+    /// does not resume after a pause that has outlasted it.
+    ///
+    /// # Errors
+    /// Returns the reason if the lock was lost, and the job was cancelled or never started.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the job.
+    pub async fn while_held<F: Future>(&self, job: F) -> Result<F::Output, LockLoss> {
         let mut job = pin!(job);
         let checked = poll_fn(|cx| match self.is_lost() {
             Some(loss) => Poll::Ready(Err(loss)),

@@ -14,6 +14,7 @@ use rgroups_store::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::held_entries::EntryGuard;
 use super::map_keys::{self, text_key};
 use super::map_replica::{Feed, LocalMap};
 use super::page::page_request;
@@ -267,7 +268,7 @@ impl<K, V, C> Map<K, V, C> {
     ///
     /// They are removed when its session ends: when it leaves, or has not reached the store for at
     /// least one lease. A member that outlives its session sees a new
-    /// [`session`](super::StoreStatus::session), and must write them again.
+    /// [`session`](super::StoreStatus::session), and must write them again. [`Map::hold`] does that.
     #[must_use]
     pub fn ephemeral(mut self) -> Self {
         self.inner.lifetime = Lifetime::Session;
@@ -452,6 +453,43 @@ impl<K: Serialize, V: Serialize + DeserializeOwned, C: Codec> Map<K, V, C> {
     /// Sets the value of `key`. Returns the previous value.
     pub async fn put(&self, key: K, value: V) -> Result<Option<V>, CoordinationError> {
         self.write_and_get(key, Expected::Any, Some(value)).await
+    }
+
+    /// Sets the value of `key` for as long as the returned guard and this member live.
+    ///
+    /// The entry is [ephemeral](Map::ephemeral), whatever the handle's TTL. It disappears while this member
+    /// is cut off from the store, and is written again in each new session. Dropping the guard removes it
+    /// in the background. Neither happens to an entry that someone else has overwritten.
+    ///
+    /// If this member holds a key several times, the entry has the value of the newest guard, and is removed
+    /// with the last one. Different members should use different keys.
+    ///
+    /// ```
+    /// use rgroups::{Channel, Config};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let channel = Channel::builder(Config::in_process()).voters(1).join("presence").await?;
+    /// let online = channel.map::<String, String>("online");
+    /// let guard = online.hold("ada".into(), "available".into()).await?;
+    /// assert_eq!(online.len().await?, 1);
+    /// drop(guard);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [other writes](Map#errors). An entry that was written nevertheless is removed again.
+    ///
+    /// # Cancel safety
+    /// Dropping the future is like dropping the guard.
+    pub async fn hold(&self, key: K, value: V) -> Result<EntryGuard, CoordinationError> {
+        let Inner { channel, name, timeout, fence, .. } = &self.inner;
+        let error = self.inner.error("hold an entry of");
+        let key = coop::charge_error(encode_key::<C, K>(&key)).await.map_err(&error)?;
+        let value = coop::charge_error(encode_value::<C, V>(&value)).await.map_err(&error)?;
+        let result =
+            EntryGuard::new(channel, (Arc::clone(name), key), value, *fence, *timeout).await;
+        coop::charge_error(result).await.map_err(error)
     }
 
     /// Sets the value of `key` if it is absent. Returns the existing value, or `None` if the entry was

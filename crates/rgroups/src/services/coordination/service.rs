@@ -37,7 +37,7 @@ const CONFLICT_INTERVAL: Duration = Duration::from_secs(300);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name of a map, and an encoded key.
-type MapKey = (Arc<str>, Bytes);
+pub(super) type MapKey = (Arc<str>, Bytes);
 
 /// The queue of the updates of one key.
 pub(super) type KeyQueue = tokio::sync::Mutex<()>;

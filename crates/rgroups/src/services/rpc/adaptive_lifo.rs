@@ -29,6 +29,10 @@ impl<T> AdaptiveLifo<T> {
         self.waiting.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(super) fn push(&mut self, ticket: Ticket, deadline: Option<Deadline>, request: T) {
         self.waiting.insert(ticket, (deadline, request));
     }

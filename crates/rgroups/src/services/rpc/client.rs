@@ -5,10 +5,12 @@
 
 use bytes::Bytes;
 use rgroups_core::node::send_cost;
-use rgroups_core::services::rpc::{self, Call, Failure, Invocation, MemberResponse, Status};
+use rgroups_core::services::rpc::{
+    self, Call, Failure, Invocation, MemberResponse, Queueing, Status,
+};
 use rgroups_core::wire::route::{MAX_NAME, Route};
 use rgroups_core::wire::{self, Encode};
-use rgroups_core::{SendRefusal, ServiceRequest};
+use rgroups_core::{SendRefusal, ServiceRequest, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -85,14 +87,7 @@ impl Channel {
         let args = coop::charge_error(args).await?;
         let invocation = Invocation::Bytes { method: method.name().to_owned(), args };
         let responses = invoke(self, Callee::Handler, to.into(), invocation, options).await?;
-        let read = |reply| codec::decode::<C, T>(&bytes_of(reply)?);
-        Ok(Responses::with(responses, |from, status| match status {
-            Status::Failed(Failure::Typed(error)) => Err(match codec::decode::<C, E>(&error) {
-                Ok(error) => CallError::Handler(error),
-                Err(reason) => RpcError::Decode { from, reason }.into(),
-            }),
-            status => Ok(outcome(from, status, method.name(), read)?),
-        }))
+        Ok(Responses::with(responses, |from, status| typed_outcome(method, from, status)))
     }
 
     /// Calls `method` with raw bytes, in a format that the caller and the handler agree on. See
@@ -130,11 +125,29 @@ impl Channel {
     }
 }
 
+/// Decodes the response of one target to a typed call.
+pub(super) fn typed_outcome<A, T: DeserializeOwned, E: DeserializeOwned, C: Codec>(
+    method: Method<A, T, E, C>,
+    from: Address,
+    status: Status,
+) -> Result<T, CallError<E>> {
+    if let Status::Failed(Failure::Typed(error)) = status {
+        return Err(match codec::decode::<C, E>(&error) {
+            Ok(error) => CallError::Handler(error),
+            Err(reason) => RpcError::Decode { from, reason }.into(),
+        });
+    }
+    let read = |reply| codec::decode::<C, T>(&bytes_of(reply)?);
+    Ok(outcome(from, status, method.name(), read)?)
+}
+
 /// What serves an RPC at its targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Callee {
     /// A handler of the application.
     Handler,
+    /// A handler that is one of several to which a call that started at `began` can go.
+    Worker { began: Time, queueing: Queueing },
     /// A service of this library, which keeps responding during a drain.
     Service,
 }
@@ -198,7 +211,10 @@ pub(crate) async fn invoke(
     let to = if plan.is_all { None } else { Some(plan.members.clone()) };
     let filter = filter.map(|f| f.0);
     let shared = channel.shared();
-    let began = shared.clock.now();
+    let (began, queueing) = match callee {
+        Callee::Worker { began, queueing } => (began, queueing),
+        Callee::Handler | Callee::Service => (shared.clock.now(), Queueing::Unlimited),
+    };
     let call = Call {
         to,
         only_unicasts: plan.is_role,
@@ -208,7 +224,8 @@ pub(crate) async fn invoke(
         flags,
         filter,
         began: Some(began),
-        is_refused_in_drain: callee == Callee::Handler,
+        is_refused_in_drain: callee != Callee::Service,
+        queueing,
     };
     let op = shared.commands.next_op();
     let deadline = Some(began + timeout);

@@ -82,11 +82,21 @@ impl Dispatcher {
             };
             let Some(incoming) = Incoming::new(delivery, shared.local) else { continue };
             let demand = incoming.demand(self.index, self.executor.in_order);
+            let max_wait = incoming.max_wait();
             let request = Accepted::new(Arc::clone(self), incoming, receipt, exempt_charge);
             // The drain is checked under the scheduler's lock, so that no request slips past it.
-            self.executor.schedule(|scheduler, now| {
+            let brief_wait = self.executor.schedule(|scheduler, now| {
                 scheduler.submit(request, demand, shared.work.is_draining(), now);
+                let (id, wait) = max_wait.filter(|(id, _)| scheduler.is_waiting(*id))?;
+                if wait.is_zero() {
+                    scheduler.refuse_as_busy(id, now);
+                    return None;
+                }
+                Some((id, now + wait))
             });
+            if let Some((id, until)) = brief_wait {
+                self.executor.refuse_as_busy_at(id, until);
+            }
         }
         drop(reader);
         self.executor.execute(inline);

@@ -73,6 +73,15 @@ impl Executor {
         state.is_executing = false;
     }
 
+    /// Refuses the request with this id if it is still waiting at `at`.
+    pub(super) fn refuse_as_busy_at(self: &Arc<Self>, id: u64, at: Time) {
+        let executor = Arc::clone(self);
+        self.shared.tasks.spawn(Box::pin(async move {
+            executor.shared.clock.sleep_until(at).await;
+            executor.update(|scheduler, now| scheduler.refuse_as_busy(id, now));
+        }));
+    }
+
     /// Changes the scheduler, and carries out the resulting decisions.
     pub(super) fn update(&self, change: impl FnOnce(&mut Scheduler<Accepted>, Time)) {
         self.schedule(change);

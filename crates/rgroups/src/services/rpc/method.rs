@@ -18,6 +18,7 @@ use crate::codec::Cbor;
 pub struct Method<A, T, E = String, C = Cbor> {
     name: &'static str,
     pub(super) limits: Limits,
+    is_idempotent: bool,
     arguments: PhantomData<fn(A) -> C>,
     result: PhantomData<fn() -> Result<T, E>>,
 }
@@ -36,14 +37,21 @@ impl Limits {
 impl<A, T, E, C> Method<A, T, E, C> {
     /// Defines the method called `name`, which must be unique on a channel.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, limits: Limits::DEFAULT, arguments: PhantomData, result: PhantomData }
+        Self {
+            name,
+            limits: Limits::DEFAULT,
+            is_idempotent: false,
+            arguments: PhantomData,
+            result: PhantomData,
+        }
     }
 
     /// Sets how many handlers of this method a member runs at once. Default: 1,024.
     ///
     /// Further requests wait in arrival order, and hold their callers' flow control credit. One that
     /// would wait too long for its deadline is refused with [`RpcError::Overloaded`]. Only the
-    /// method that is passed to [`serve`](crate::ChannelBuilder::serve) needs the setting.
+    /// method that is passed to [`serve`](crate::ChannelBuilder::serve) needs the setting, but
+    /// [`call_any`](crate::Channel::call_any) sends fewer requests in vain if it knows it too.
     ///
     /// # Panics
     /// Panics if `handlers` is 0.
@@ -62,9 +70,35 @@ impl<A, T, E, C> Method<A, T, E, C> {
         self
     }
 
+    /// Declares that running a request twice has the same effect as running it once. Default: it does not.
+    ///
+    /// If a target leaves the view during the call, [`call_any`](crate::Channel::call_any) and calls by key
+    /// then repeat the request, at most twice. The attempts may overlap, because the first target may only be
+    /// cut off. Only the method that is passed to the call needs the setting.
+    #[must_use]
+    pub const fn idempotent(mut self) -> Self {
+        self.is_idempotent = true;
+        self
+    }
+
     /// Returns the method's name.
     pub const fn name(&self) -> &'static str {
         self.name
+    }
+
+    /// Returns the method's [limit](Method::limit).
+    pub const fn concurrency(&self) -> usize {
+        self.limits.concurrency
+    }
+
+    /// Returns whether the method [runs to completion](Method::run_to_completion).
+    pub const fn runs_to_completion(&self) -> bool {
+        self.limits.runs_to_completion
+    }
+
+    /// Returns whether the method is [idempotent](Method::idempotent).
+    pub const fn is_idempotent(&self) -> bool {
+        self.is_idempotent
     }
 }
 

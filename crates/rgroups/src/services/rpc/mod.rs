@@ -4,7 +4,8 @@
 //! builder, and the channel calls one member ([`Channel::call`](crate::Channel::call)), all members
 //! ([`Channel::call_all`](crate::Channel::call_all)) or some
 //! ([`Channel::call_many`](crate::Channel::call_many)). An RPC always completes by its deadline,
-//! with exactly one result per target.
+//! with exactly one result per target. To divide work, call any member that serves the method
+//! ([`Channel::call_any`](crate::Channel::call_any)).
 //!
 //! ```
 //! use rgroups::rpc::Method;
@@ -46,6 +47,7 @@
 //!   [`Channel::call_values`](crate::Channel::call_values).
 
 mod adaptive_lifo;
+mod any;
 mod client;
 mod dispatcher;
 mod executor;
@@ -53,6 +55,8 @@ mod filter;
 mod method;
 mod one_way;
 mod patience;
+mod pool;
+mod pools;
 mod queue;
 mod reply_gate;
 mod request;
@@ -62,6 +66,7 @@ mod server;
 mod service;
 mod targets;
 mod values;
+mod worker_window;
 mod workers;
 
 pub(crate) use client::call_service;
@@ -69,7 +74,7 @@ pub(crate) use client::call_service;
 pub(crate) use client::{Callee, invoke};
 pub use filter::Filter;
 pub use method::{CallError, Method};
-pub use responses::{CallOptions, Responses, RpcError};
+pub use responses::{CallOptions, Responses, RoutedOptions, RpcError};
 pub use rgroups_core::services::rpc::Wait;
 pub use service::Caller;
 pub use targets::Targets;

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Respond, Serve};
+use rgroups_core::services::rpc::{
+    CallAnswer, Failure, Invocation, Queueing, Reply, Respond, Serve,
+};
 use rgroups_core::wire::route::{OneWayCall, RouteFrame};
 use rgroups_core::{ServiceRequest, Time};
 use tracing::Instrument;
@@ -26,6 +28,10 @@ use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
 /// The most bytes of running requests per method whose credit has been returned.
 const MAX_UNCHARGED_BYTES: u64 = 64_000_000;
 
+/// A request with [`Queueing::Brief`] waits for this fraction of its timeout, up to [`MAX_BRIEF_WAIT`].
+const BRIEF_WAIT_DIVISOR: u32 = 20;
+const MAX_BRIEF_WAIT: Duration = Duration::from_secs(1);
+
 /// A request that has left the inbox.
 #[derive(Debug)]
 pub(super) struct Incoming {
@@ -36,6 +42,7 @@ pub(super) struct Incoming {
     /// `None` if they are malformed.
     headers: Option<Headers>,
     urgency: Urgency,
+    queueing: Queueing,
     oob: bool,
 }
 
@@ -70,6 +77,7 @@ impl Incoming {
                     invocation: r.invocation,
                     headers: Headers::decode(&r.headers),
                     urgency,
+                    queueing: r.queueing,
                     oob: r.oob,
                 })
             }
@@ -87,11 +95,23 @@ impl Incoming {
                     invocation: Invocation::Bytes { method: String::new(), args },
                     headers: Headers::decode(frame.headers),
                     urgency: Urgency::OneWay,
+                    queueing: Queueing::Unlimited,
                     oob: message.flags().contains(Flags::OOB),
                 })
             }
             Delivery::Other(_) => None,
         }
+    }
+
+    /// Returns the request's id, and how long it may wait for a slot, if its caller has limited that.
+    pub(super) fn max_wait(&self) -> Option<(u64, Duration)> {
+        let Urgency::Awaited(Some(deadline)) = self.urgency else { return None };
+        let wait = match self.queueing {
+            Queueing::Unlimited => return None,
+            Queueing::Brief => MAX_BRIEF_WAIT.min(deadline.timeout / BRIEF_WAIT_DIVISOR),
+            Queueing::None => Duration::ZERO,
+        };
+        Some((self.request?, wait))
     }
 
     /// Describes the request to the scheduler, in which its method has the index `method`.
@@ -153,6 +173,7 @@ impl Accepted {
         }
         self.responder.answer = Some(Err(match refusal {
             Refusal::Shed | Refusal::Expired => Failure::Overloaded,
+            Refusal::Busy => Failure::Busy,
             Refusal::Abandoned => error("the caller has cancelled the request".into()),
             Refusal::ShuttingDown => Failure::ShuttingDown,
         }));
@@ -274,7 +295,7 @@ impl Responder {
 
     /// Consumes the request and sends its response, unless that has been done.
     fn respond(&mut self, caller: command_queue::Caller) {
-        let has_succeeded = matches!(self.answer, Some(Ok(_)));
+        let has_succeeded = matches!(self.answer, Some(Ok(_) | Err(Failure::Busy)));
         match self.credit.take() {
             Some(Credit::Held(receipt)) if has_succeeded => receipt.ack(),
             Some(Credit::Returned(uncharged)) if has_succeeded => uncharged.ack(),

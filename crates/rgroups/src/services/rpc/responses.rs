@@ -86,6 +86,40 @@ impl Default for CallOptions {
     }
 }
 
+/// Options for a *routed call*, whose target the library chooses: [`call_any`](crate::Channel::call_any),
+/// or a call by key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RoutedOptions {
+    /// The timeout of the whole call, including the wait for a target and all retries. Default: 10 s.
+    pub timeout: Duration,
+    /// The headers that the handler finds in [`Caller::headers`](super::Caller::headers). Default: none.
+    pub headers: Headers,
+}
+
+impl RoutedOptions {
+    /// Sets [`timeout`](Self::timeout).
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets [`headers`](Self::headers).
+    #[must_use]
+    pub fn with_headers(mut self, headers: Headers) -> Self {
+        self.headers = headers;
+        self
+    }
+}
+
+impl Default for RoutedOptions {
+    fn default() -> Self {
+        let CallOptions { timeout, headers, .. } = CallOptions::default();
+        Self { timeout, headers }
+    }
+}
+
 /// An error of a whole RPC, or of one of its targets.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -106,6 +140,24 @@ pub enum RpcError {
     NoTargets {
         /// The role, or `None` for [`Targets::All`](super::Targets::All).
         role: Option<String>,
+    },
+    /// No member served the method at the deadline of a [`call_any`](crate::Channel::call_any), apart from
+    /// those that were shutting down. The request was not executed.
+    #[error("RPC timed out: no member serves the method {method:?}")]
+    NotServed {
+        /// The method name.
+        method: String,
+    },
+    /// All members that serve the method were busy until the deadline of a
+    /// [`call_any`](crate::Channel::call_any). The request was not executed.
+    #[error(
+        "RPC timed out: all members that serve the method {method:?} were busy (workers: {workers})"
+    )]
+    WorkersBusy {
+        /// The method name.
+        method: String,
+        /// The number of members that serve it.
+        workers: usize,
     },
     /// The arguments could not be encoded. The request was not sent.
     #[error("failed to encode the RPC arguments: {reason}")]
@@ -216,6 +268,8 @@ impl RpcError {
             | Self::Rejected(_) => true,
             Self::TooManyCalls { .. }
             | Self::NoTargets { .. }
+            | Self::NotServed { .. }
+            | Self::WorkersBusy { .. }
             | Self::Encode { .. }
             | Self::NotMember(_)
             | Self::OnlyValues(_)
@@ -243,6 +297,8 @@ impl Diagnose for RpcError {
             RpcError::Overloaded(_) => "RG0808",
             RpcError::ShuttingDown(_) => "RG0814",
             RpcError::NoTargets { .. } => "RG0815",
+            RpcError::NotServed { .. } => "RG0816",
+            RpcError::WorkersBusy { .. } => "RG0817",
             RpcError::Unreadable(_) => "RG0809",
             RpcError::NotAwaited(_) => "RG0810",
             RpcError::CoveredByState(_) => "RG0811",
@@ -371,7 +427,7 @@ pub(super) fn outcome<T>(
             message: "the handler returned a typed error".into(),
         },
         Status::Failed(Failure::ShuttingDown) => RpcError::ShuttingDown(from),
-        Status::Failed(Failure::Overloaded) => RpcError::Overloaded(from),
+        Status::Failed(Failure::Overloaded | Failure::Busy) => RpcError::Overloaded(from),
         Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
         Status::Failed(Failure::CoveredByState) => RpcError::CoveredByState(from),
         Status::Failed(Failure::MissingFromState) => RpcError::MissingFromState(from),

@@ -59,6 +59,8 @@ pub(super) enum Decision {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     Shed,
+    /// It has not got a slot as soon as its caller has asked.
+    Busy,
     /// Its deadline had passed when it arrived.
     Expired,
     /// Its caller has cancelled it, or has left.
@@ -225,6 +227,19 @@ impl<T> Scheduler<T> {
         if let Some(ticket) = self.refusable.get(&id).copied() {
             self.note_cancellation(ticket, now);
             self.refuse(ticket, Refusal::Abandoned, now);
+            self.apply_verdicts(now);
+        }
+    }
+
+    /// Returns whether the request with this id is waiting.
+    pub(super) fn is_waiting(&self, id: u64) -> bool {
+        self.refusable.contains_key(&id)
+    }
+
+    /// Returns the request with this id to its caller, if it is waiting.
+    pub(super) fn refuse_as_busy(&mut self, id: u64, now: Time) {
+        if let Some(ticket) = self.refusable.get(&id).copied() {
+            self.refuse(ticket, Refusal::Busy, now);
             self.apply_verdicts(now);
         }
     }

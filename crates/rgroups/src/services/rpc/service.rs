@@ -16,7 +16,7 @@ use rgroups_core::services::rpc::{
 };
 use rgroups_core::wire::route::{Route, RouteKind};
 use rgroups_core::wire::{Method, Value};
-use rgroups_core::{AppEvent, Notice, ServiceRequest, Time, VecMap};
+use rgroups_core::{AppEvent, Command, Notice, RouteEvent, ServiceRequest, Time, VecMap};
 use tokio::sync::oneshot;
 
 use super::dispatcher::Dispatcher;
@@ -108,7 +108,12 @@ impl Extension for Registry {
             };
             let replaced = match method {
                 MethodName::Named(name) => {
-                    service.named.insert(name.clone(), start(Route::new(RouteKind::Method, name)))
+                    let route = Route::new(RouteKind::Method, name);
+                    if shared.has_direct_routes {
+                        let announcement = Command::Route(RouteEvent::Subscribe(route.clone()));
+                        shared.commands.push(Request::Command(announcement));
+                    }
+                    service.named.insert(name.clone(), start(route))
                 }
                 MethodName::Numbered(n) => service.numbered.insert(*n, start(numbered_route(*n))),
             };

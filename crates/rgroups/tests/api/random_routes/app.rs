@@ -12,7 +12,6 @@ use rgroups::{AckOptions, Channel, SendError, SyncEnd, SyncLevel, SyncOutcome};
 use rgroups_core::Rng;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 use tokio::time::sleep;
 
 /// The names have one length, so that the size of a frame does not depend on its route.

@@ -131,6 +131,7 @@ impl EndedRpc<'_> {
             }
             Status::Failed(
                 Failure::Overloaded
+                | Failure::Busy
                 | Failure::Unreadable
                 | Failure::Typed(_)
                 | Failure::ShuttingDown,

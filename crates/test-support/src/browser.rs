@@ -1,19 +1,21 @@
 //! Drives a headless Chromium through chromedriver (W3C WebDriver).
 
-use rgroups_test_support::http::{await_response, send};
-use rgroups_test_support::{Proc, TIMEOUT};
+use crate::http::{await_response, send};
+use crate::{Proc, TIMEOUT};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-pub(crate) struct Browser {
+/// A browser window, which closes when it is dropped.
+#[derive(Debug)]
+pub struct Browser {
     session: String,
     _driver: Proc,
 }
 
 impl Browser {
     /// Starts the browser.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
         let port = free.expect("a free port").port();
         let mut command = Command::new("chromedriver");
@@ -53,11 +55,13 @@ impl Browser {
         serde_json::from_str::<Value>(&text).expect("JSON")["value"].take()
     }
 
-    pub(crate) fn open(&self, url: &str) {
+    /// Loads a page.
+    pub fn open(&self, url: &str) {
         self.post("url", &json!({"url": url}));
     }
 
-    pub(crate) fn resize(&self, width: u32) {
+    /// Sets the width of the window, in pixels.
+    pub fn resize(&self, width: u32) {
         let metrics =
             json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
         self.post(
@@ -67,25 +71,35 @@ impl Browser {
     }
 
     /// Returns the value of a JavaScript expression.
-    pub(crate) fn evaluate(&self, expression: &str) -> Value {
+    pub fn evaluate(&self, expression: &str) -> Value {
         self.post("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
     }
 
     /// Clicks the element that an XPath expression selects.
-    pub(crate) fn click(&self, xpath: &str) {
+    pub fn click(&self, xpath: &str) {
+        self.post(&format!("{}/click", self.element(xpath)), &json!({}));
+    }
+
+    /// Types `text` into the element that an XPath expression selects. A newline presses the enter key.
+    pub fn type_text(&self, xpath: &str, text: &str) {
+        self.post(&format!("{}/value", self.element(xpath)), &json!({"text": text}));
+    }
+
+    /// Returns the WebDriver path of an element.
+    fn element(&self, xpath: &str) -> String {
         let found = self.post("element", &json!({"using": "xpath", "value": xpath}));
         let id = found.as_object().and_then(|o| o.values().next()?.as_str()).expect("an element");
-        self.post(&format!("element/{id}/click"), &json!({}));
+        format!("element/{id}")
     }
 
     /// Returns the text of each element that a CSS selector selects.
-    pub(crate) fn texts(&self, selector: &str) -> Vec<String> {
+    pub fn texts(&self, selector: &str) -> Vec<String> {
         let all = format!("[...document.querySelectorAll({selector:?})].map(e => e.textContent)");
         serde_json::from_value(self.evaluate(&all)).expect("strings")
     }
 
     /// Waits until a selected element contains `text`.
-    pub(crate) fn await_text(&self, selector: &str, text: &str) {
+    pub fn await_text(&self, selector: &str, text: &str) {
         let deadline = Instant::now() + TIMEOUT * 2;
         while !self.texts(selector).iter().any(|found| found.contains(text)) {
             assert!(
@@ -98,7 +112,7 @@ impl Browser {
     }
 
     /// Returns the console messages, which include exceptions and blocked requests.
-    pub(crate) fn console(&self) -> Value {
+    pub fn console(&self) -> Value {
         self.post("se/log", &json!({"type": "browser"}))
     }
 }

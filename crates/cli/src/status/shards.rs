@@ -1,0 +1,70 @@
+//! The shards of a cluster, combined from the reports of their hosts and callers.
+
+use super::snapshot::{Member, list};
+use rgroups::ObservedView;
+use rgroups::shards::ShardReport;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of sets in a snapshot.
+const MAX_SETS: usize = 64;
+
+/// The shards with one name and one count.
+#[derive(Debug, Serialize)]
+pub(super) struct ShardSet {
+    pub(super) name: String,
+    pub(super) count: u32,
+    pub(super) hosts: Vec<Host>,
+    /// The indices of the shards that no responding member serves.
+    pub(super) unowned: BTreeSet<u32>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Host {
+    /// An index into the snapshot's members.
+    pub(super) member: usize,
+    /// The number of shards that it serves.
+    pub(super) shards: usize,
+}
+
+impl ShardSet {
+    /// Returns a sentence on the shards without an owner, if there are any.
+    pub(super) fn problem(&self) -> Option<String> {
+        let Self { name, count, unowned, .. } = self;
+        if unowned.is_empty() {
+            return None;
+        }
+        let indices = list(unowned.iter().map(u32::to_string));
+        Some(format!("{} of the {count} shards of {name} have no owner: {indices}", unowned.len()))
+    }
+}
+
+pub(super) fn build(views: &[ObservedView], members: &[Member]) -> Vec<ShardSet> {
+    let mut sets = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        let Some(report) = views[member.group].report_of(member.id) else { continue };
+        for (key, value) in &report.annotations {
+            let Some(ShardReport { name, count, served, .. }) =
+                ShardReport::from_annotation(key, value)
+            else {
+                continue;
+            };
+            let id = (name.clone(), count);
+            if sets.len() == MAX_SETS && !sets.contains_key(&id) {
+                continue;
+            }
+            let set = sets.entry(id).or_insert_with(|| ShardSet {
+                name,
+                count,
+                hosts: Vec::new(),
+                unowned: (0..count).collect(),
+            });
+            let Some(served) = served else { continue };
+            set.hosts.push(Host { member: index, shards: served.len() });
+            for shard in served {
+                set.unowned.remove(&shard);
+            }
+        }
+    }
+    sets.into_values().collect()
+}

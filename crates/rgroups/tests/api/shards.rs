@@ -1,0 +1,414 @@
+//! Shards and calls by key.
+
+/// Compiling the module outside its crate shows that it uses only the public API.
+#[allow(dead_code, unreachable_pub, unused_imports, reason = "it is only compiled")]
+#[path = "../../src/shards/mod.rs"]
+mod source;
+
+use crate::simulated::{LEASE, begin, is_leader, join, ms, secs, simulate, until};
+use crate::warnings;
+use futures_util::future::join_all;
+use rgroups::rpc::{Method, RoutedOptions, RpcError};
+use rgroups::shards::{KeyCallError, ShardClient, ShardError, Shards};
+use rgroups::testing::{Host, TestNet};
+use rgroups::{Channel, ChannelBuilder, Config, ConnectError, Diagnose};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const COUNTERS: Shards<u32> = Shards::new("counters", 32);
+/// Increments the key's counter after this many milliseconds, and returns the new value.
+const ADD: Method<u64, u64> = Method::new("add").limit(50);
+
+type Counters = BTreeMap<u32, u64>;
+
+/// The application's database, and a record of its use.
+#[derive(Clone, Default)]
+struct Database(Arc<Mutex<Records>>);
+
+#[derive(Default)]
+struct Records {
+    saved: BTreeMap<u32, Counters>,
+    /// The member that has last loaded each shard.
+    owners: BTreeMap<u32, String>,
+    loads: usize,
+    saves: usize,
+    load_fault: Option<Fault>,
+    save_fault: Option<Fault>,
+    started: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Error,
+    Panic,
+    Hang,
+}
+
+async fn inject(fault: Option<Fault>) -> Result<(), &'static str> {
+    sleep(ms(5)).await;
+    match fault {
+        None => Ok(()),
+        Some(Fault::Error) => Err("the database is down"),
+        Some(Fault::Panic) => std::panic::resume_unwind(Box::new("injected")),
+        Some(Fault::Hang) => std::future::pending().await,
+    }
+}
+
+impl Database {
+    fn lock(&self) -> MutexGuard<'_, Records> {
+        self.0.lock().expect("not poisoned")
+    }
+
+    fn add_host(&self, shards: Shards<u32>, builder: ChannelBuilder) -> ChannelBuilder {
+        let [loader, saver, recorder] = [(); 3].map(|()| self.clone());
+        let load = move |shard: rgroups::shards::Shard| {
+            let database = loader.clone();
+            async move {
+                let fault = database.lock().load_fault;
+                inject(fault).await?;
+                let mut records = database.lock();
+                records.loads += 1;
+                records.owners.insert(shard.index(), shard.channel().name().to_owned());
+                Ok(Mutex::new(records.saved.get(&shard.index()).cloned().unwrap_or_default()))
+            }
+        };
+        let host = shards.host(load, move |shard, counters: Arc<Mutex<Counters>>| {
+            let database = saver.clone();
+            async move {
+                let fault = database.lock().save_fault;
+                inject(fault).await?;
+                let mut records = database.lock();
+                records.saves += 1;
+                records.saved.insert(shard.index(), counters.lock().expect("not poisoned").clone());
+                Ok(())
+            }
+        });
+        let host = host.transfer_timeout(secs(1)).serve(ADD, move |counters, _, key, millis| {
+            recorder.lock().started += 1;
+            async move {
+                // Two handlers of one key would lose an update here.
+                let value = counters.lock().expect("not poisoned").get(&key).unwrap_or(&0) + 1;
+                sleep(ms(millis)).await;
+                counters.lock().expect("not poisoned").insert(key, value);
+                Ok(value)
+            }
+        });
+        host.add_to(builder)
+    }
+
+    /// Starts a host that is a client of the store.
+    async fn start(&self, host: &Host) -> Channel {
+        join(self.add_host(COUNTERS, builder(host).store_client())).await
+    }
+
+    fn owner_of(&self, key: u32) -> String {
+        self.lock().owners[&COUNTERS.shard_of(&key).expect("encodable")].clone()
+    }
+}
+
+fn builder(host: &Host) -> ChannelBuilder {
+    host.builder_with(Config::tcp([]))
+}
+
+/// Starts the only voter, which also makes the calls.
+async fn start_caller(net: &TestNet) -> (Channel, ShardClient<u32>) {
+    let channel = join(builder(&net.host("caller")).voters(1)).await;
+    sleep(LEASE * 2).await;
+    let client = COUNTERS.client(&channel);
+    (channel, client)
+}
+
+fn within(time: Duration) -> RoutedOptions {
+    RoutedOptions::default().with_timeout(time)
+}
+
+#[test]
+fn scaling_and_a_rolling_restart_fail_no_call_and_lose_no_update() {
+    simulate(async |net| {
+        let database = Database::default();
+        let hosts = net.hosts(["A", "B", "C", "D", "E"]);
+        let start = async |host| {
+            join(database.add_host(COUNTERS, builder(host).voters(3).data_dir("d"))).await
+        };
+        let mut members = Vec::new();
+        for host in &hosts[..3] {
+            members.push(start(host).await);
+        }
+        let client = COUNTERS.client(&join(builder(&net.host("caller")).store_client()).await);
+        sleep(LEASE * 2).await;
+        let count = async |key| {
+            for expected in 1.. {
+                assert_eq!(client.call_with(&key, ADD, &30, within(secs(3))).await, Ok(expected));
+                sleep(ms(50)).await;
+            }
+        };
+        let change = async {
+            for host in &hosts[3..] {
+                members.push(start(host).await);
+            }
+            for host in &hosts {
+                assert_eq!(members.remove(0).shutdown(secs(20)).await, Ok(()));
+                members.push(start(host).await);
+                sleep(secs(1)).await;
+            }
+            for member in members.drain(..2) {
+                assert_eq!(member.shutdown(secs(20)).await, Ok(()));
+            }
+            sleep(secs(1)).await;
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..40).map(count)) => unreachable!(),
+            () = change => {}
+        }
+        assert!(database.lock().saves > 40);
+    });
+}
+
+#[test]
+fn join_moves_shards_only_to_the_joiner_and_a_leave_only_from_the_leaver() {
+    simulate(async |net| {
+        let (_caller, database) = (start_caller(&net).await, Database::default());
+        for host in &net.hosts(["A", "B", "C"]) {
+            database.start(host).await;
+        }
+        sleep(secs(2)).await;
+        let (before, loads) = {
+            let records = database.lock();
+            (records.owners.clone(), records.loads)
+        };
+        assert_eq!(before.len(), 32);
+        let joiner = database.start(&net.host("D")).await;
+        sleep(secs(2)).await;
+        let moved = database.lock().owners.values().filter(|owner| *owner == "D").count();
+        assert!(moved > 0);
+        assert_eq!(database.lock().loads, loads + moved);
+        joiner.close().await.unwrap();
+        sleep(secs(2)).await;
+        let records = database.lock();
+        assert_eq!((&records.owners, records.loads), (&before, loads + 2 * moved));
+    });
+}
+
+#[test]
+fn shards_move_at_the_start_of_a_long_drain() {
+    simulate(async |net| {
+        let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+        let (a, _b) = (database.start(&net.host("A")).await, database.start(&net.host("B")).await);
+        sleep(secs(2)).await;
+        let _unrelated_job = a.delay_shutdown();
+        let _shutdown = begin(a.shutdown(secs(60))).await;
+        let calls = join_all(
+            (0..100).map(async |key| client.call_with(&key, ADD, &0, within(ms(500))).await),
+        );
+        assert!(calls.await.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn keys_return_within_a_lease_and_two_seconds_of_losing_any_voter() {
+    for loses_leader in [false, true] {
+        simulate(async |net| {
+            let (database, mut members) = (Database::default(), Vec::new());
+            for host in &net.hosts(["A", "B", "C"]) {
+                let builder = builder(host).voters(3).failure_timeout(secs(2));
+                members.push(join(database.add_host(COUNTERS, builder)).await);
+            }
+            let client = COUNTERS.client(&join(builder(&net.host("caller")).store_client()).await);
+            sleep(LEASE * 2).await;
+            let victim = members.iter().find(|member| is_leader(member) == loses_leader).unwrap();
+            net.host(victim.name()).crash();
+            let calls = (0..100).map(async |key| client.call(&key, ADD.idempotent(), &0).await);
+            let results = timeout(LEASE + secs(2), join_all(calls)).await.expect("served in time");
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+        });
+    }
+}
+
+#[test]
+fn lost_lease_cancels_the_handler_without_a_save() {
+    for method in [ADD, ADD.idempotent()] {
+        simulate(async |net| {
+            let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+            let host = net.host("A");
+            database.start(&host).await;
+            sleep(secs(1)).await;
+            let call = begin(client.call_with(&1, method, &1_000, within(secs(30)))).await;
+            host.pause(LEASE + ms(500));
+            let result = call.await;
+            if method.is_idempotent() {
+                assert_eq!((result, database.lock().started), (Ok(1), 2));
+            } else {
+                let error = result.unwrap_err();
+                assert!(
+                    matches!(error, KeyCallError::Shard(ShardError::OwnershipLost { .. })),
+                    "{error}"
+                );
+                assert!(error.may_have_run());
+                assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+            }
+            assert_eq!(database.lock().saves, 0);
+        });
+    }
+}
+
+#[test]
+fn failing_load_is_named_to_the_caller_and_is_repeated() {
+    warnings::start_recording();
+    for (fault, text) in
+        [(Fault::Error, "is down"), (Fault::Panic, "panicked"), (Fault::Hang, "shard")]
+    {
+        simulate(async |net| {
+            let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+            database.lock().load_fault = Some(fault);
+            database.start(&net.host("cannot load")).await;
+            let error = client.call(&1, ADD, &0).await.unwrap_err();
+            assert!(error.to_string().contains("cannot load does not serve shard"), "{error}");
+            assert!(error.to_string().contains(text) && !error.may_have_run(), "{error}");
+            assert!(warnings::find("cannot load", "RG0982").is_some());
+            database.lock().load_fault = None;
+            assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+        });
+    }
+}
+
+#[test]
+fn failing_save_is_logged_and_releases_the_shard() {
+    warnings::start_recording();
+    for fault in [Fault::Error, Fault::Panic, Fault::Hang] {
+        simulate(async |net| {
+            let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+            let a = database.start(&net.host("cannot save")).await;
+            assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+            database.lock().save_fault = Some(fault);
+            assert_eq!(a.shutdown(secs(10)).await, Ok(()));
+            assert!(warnings::find("cannot save", "RG0982").unwrap().contains("changes are lost"));
+            database.start(&net.host("B")).await;
+            assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+        });
+    }
+}
+
+#[test]
+fn overloaded_key_works_at_its_capacity_and_delays_no_other() {
+    simulate(async |net| {
+        let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+        database.start(&net.host("A")).await;
+        sleep(secs(1)).await;
+        let mut calls = Vec::new();
+        for number in 0..2_000 {
+            let hot = client.clone();
+            calls.push(tokio::spawn(
+                async move { hot.call_with(&0, ADD, &50, within(secs(2))).await },
+            ));
+            sleep(ms(5)).await;
+            if number % 100 == 99 {
+                timeout(ms(20), client.call(&number, ADD, &0)).await.expect("is prompt").unwrap();
+            }
+        }
+        let results: Vec<_> = join_all(calls).await.into_iter().map(Result::unwrap).collect();
+        let succeeded = results.iter().filter(|result| result.is_ok()).count();
+        assert!(succeeded >= 190, "{succeeded}");
+        let is_refusal = |error: &_| matches!(error, KeyCallError::Rpc(RpcError::Overloaded(_)));
+        assert!(results.iter().all(|result| result.as_ref().err().is_none_or(is_refusal)));
+        assert_eq!(client.call(&0, ADD, &0).await, Ok(succeeded as u64 + 1));
+    });
+}
+
+#[test]
+fn limit_of_a_method_applies_to_all_keys() {
+    simulate(async |net| {
+        let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+        database.start(&net.host("A")).await;
+        sleep(secs(1)).await;
+        let calls =
+            begin(join_all((0..80).map(async |key| client.call(&key, ADD, &500).await))).await;
+        assert_eq!((database.lock().started, database.owner_of(0)), (50, "A".to_owned()));
+        assert!(calls.await.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn members_of_a_cloned_builder_have_their_own_shards() {
+    simulate(async |net| {
+        let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+        let builder = database.add_host(COUNTERS, builder(&net.host("A")).store_client());
+        let (first, _second) = (join(builder.clone().name("first")).await, join(builder).await);
+        for expected in 1..=2 {
+            for key in 0..40 {
+                assert_eq!(client.call(&key, ADD, &0).await, Ok(expected));
+            }
+            first.clone().close().await.unwrap();
+        }
+    });
+}
+
+fn cause(error: ConnectError) -> ShardError {
+    let ConnectError::Hook { source, .. } = error else { panic!("{error:?}") };
+    *source.downcast().expect("an error of shards")
+}
+
+#[test]
+fn different_count_fails_the_join_and_the_call() {
+    const OTHER: Shards<u32> = Shards::new("counters", 64);
+    let mismatch = ShardError::CountMismatch { name: "counters", own: 64, cluster: 32 };
+    assert_eq!(mismatch.code(), "RG0980");
+    simulate(async |net| {
+        let ((caller, client), database) = (start_caller(&net).await, Database::default());
+        let a = database.start(&net.host("A")).await;
+        client.call(&1, ADD, &0).await.unwrap();
+        assert_eq!(OTHER.client(&caller).call(&1, ADD, &0).await, Err(mismatch.clone().into()));
+        // The saved state depends on the count, so it outlasts the hosts.
+        a.close().await.unwrap();
+        let other = database.add_host(OTHER, builder(&net.host("B")).store_client());
+        assert_eq!(cause(other.join("test").await.unwrap_err()), mismatch);
+    });
+    simulate(async |net| {
+        let database = Database::default();
+        let _founder = join(database.add_host(COUNTERS, builder(&net.host("A")).voters(3))).await;
+        let other = database.add_host(OTHER, builder(&net.host("B")).voters(3));
+        assert_eq!(cause(other.join("test").await.unwrap_err()), mismatch);
+    });
+}
+
+#[test]
+fn errors_name_a_missing_store_quorum_or_host() {
+    simulate(async |net| {
+        let host = Database::default().add_host(COUNTERS, builder(&net.host("A")));
+        let error = host.join("test").await.unwrap_err();
+        assert!(error.to_string().contains("does not use the store"), "{error}");
+        let plain = join(builder(&net.host("plain"))).await;
+        let error =
+            timeout(ms(50), COUNTERS.client(&plain).call(&1, ADD, &0)).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("does not use the store"), "{error}");
+
+        let early = COUNTERS.client(&join(builder(&net.host("early")).store_client()).await);
+        let error = early.call_with(&1, ADD, &0, within(secs(3))).await.unwrap_err();
+        assert_eq!(error.code(), "RG0921", "{error}");
+
+        let (caller, client) = start_caller(&net).await;
+        for client in [&client, &early] {
+            let error = client.call(&1, ADD, &0).await.unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                "the call timed out: no member hosts the shards \"counters\""
+            );
+        }
+        caller.close().await.unwrap();
+        assert!(timeout(secs(1), client.call(&1, ADD, &0)).await.unwrap().is_err());
+    });
+}
+
+#[test]
+fn dropped_client_lets_its_member_leave() {
+    simulate(async |net| {
+        let (caller, _client) = start_caller(&net).await;
+        let client = COUNTERS.client(&join(builder(&net.host("other")).store_client()).await);
+        sleep(secs(1)).await;
+        assert_eq!(caller.view().members().len(), 2);
+        drop(client);
+        until(|| caller.view().members().len() == 1).await;
+    });
+}
