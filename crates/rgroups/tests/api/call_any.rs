@@ -207,13 +207,15 @@ fn request_of_a_crashed_worker_is_repeated_only_if_its_method_is_idempotent() {
         simulate(async |net| {
             let (started, mut workers) = (Started::default(), Vec::new());
             let caller = client(&net, "caller").await;
-            for host in &net.hosts(["A", "B", "C", "D"]) {
+            let hosts = net.hosts(["A", "B", "C", "D"]);
+            for host in &hosts {
                 workers.push(started.worker(host, secs(1)).await);
             }
             let crash = async {
                 for attempt in 0..crashes {
                     until(|| started.all().len() > attempt).await;
-                    net.host(&started.all()[attempt].1).crash();
+                    let (_, worker) = &started.all()[attempt];
+                    hosts.iter().find(|host| host.name() == worker).unwrap().crash();
                 }
             };
             let (result, ()) =
@@ -232,9 +234,10 @@ fn request_of_a_crashed_worker_is_repeated_only_if_its_method_is_idempotent() {
 fn error_admits_that_an_earlier_attempt_may_have_run() {
     simulate(async |net| {
         let caller = client(&net, "caller").await;
-        let worker = Started::default().worker(&net.host("A"), secs(1)).await;
+        let host = net.host("A");
+        let worker = Started::default().worker(&host, secs(1)).await;
         let call = begin(caller.call_any_with(JOB.idempotent(), &7, within(secs(40)))).await;
-        net.host("A").crash();
+        host.crash();
         assert_eq!(call.await, Err(RpcError::Left(worker.address()).into()));
     });
 }
@@ -279,7 +282,8 @@ fn handler_gets_the_headers_and_its_error_is_final() {
     simulate(async |net| {
         let builder = net.host("A").builder();
         let member =
-            join(builder.serve(FAILING, async |caller, ()| Err(caller.headers.iter().count()))).await;
+            join(builder.serve(FAILING, async |caller, ()| Err(caller.headers.iter().count())))
+                .await;
         let mut headers = Headers::new();
         headers.insert("tenant", "a");
         let result =

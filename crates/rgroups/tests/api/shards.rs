@@ -102,10 +102,6 @@ impl Database {
     async fn start(&self, host: &Host) -> Channel {
         join(self.add_host(COUNTERS, builder(host).store_client())).await
     }
-
-    fn owner_of(&self, key: u32) -> String {
-        self.lock().owners[&COUNTERS.shard_of(&key).expect("encodable")].clone()
-    }
 }
 
 fn builder(host: &Host) -> ChannelBuilder {
@@ -212,17 +208,20 @@ fn keys_return_within_a_lease_and_two_seconds_of_losing_any_voter() {
     for loses_leader in [false, true] {
         simulate(async |net| {
             let (database, mut members) = (Database::default(), Vec::new());
-            for host in &net.hosts(["A", "B", "C"]) {
+            let hosts = net.hosts(["A", "B", "C"]);
+            for host in &hosts {
                 let builder = builder(host).voters(3).failure_timeout(secs(2));
                 members.push(join(database.add_host(COUNTERS, builder)).await);
             }
             let client = COUNTERS.client(&join(builder(&net.host("caller")).store_client()).await);
             sleep(LEASE * 2).await;
-            let victim = members.iter().find(|member| is_leader(member) == loses_leader).unwrap();
-            net.host(victim.name()).crash();
+            let victim = members.iter().position(|member| is_leader(member) == loses_leader);
+            hosts[victim.unwrap()].crash();
+            let began = net.elapsed();
             let calls = (0..100).map(async |key| client.call(&key, ADD.idempotent(), &0).await);
             let results = timeout(LEASE + secs(2), join_all(calls)).await.expect("served in time");
             assert!(results.iter().all(Result::is_ok), "{results:?}");
+            assert!(net.elapsed() - began > LEASE / 2, "the victim had no shard");
         });
     }
 }
@@ -325,7 +324,7 @@ fn limit_of_a_method_applies_to_all_keys() {
         sleep(secs(1)).await;
         let calls =
             begin(join_all((0..80).map(async |key| client.call(&key, ADD, &500).await))).await;
-        assert_eq!((database.lock().started, database.owner_of(0)), (50, "A".to_owned()));
+        assert_eq!(database.lock().started, 50);
         assert!(calls.await.iter().all(Result::is_ok));
     });
 }

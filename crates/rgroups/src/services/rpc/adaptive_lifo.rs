@@ -34,6 +34,10 @@ impl<T> AdaptiveLifo<T> {
     }
 
     pub(super) fn push(&mut self, ticket: Ticket, deadline: Option<Deadline>, request: T) {
+        if self.waiting.is_empty() {
+            // The estimate describes the callers of an earlier backlog.
+            self.patience = Patience::default();
+        }
         self.waiting.insert(ticket, (deadline, request));
     }
 
@@ -67,6 +71,14 @@ impl<T> AdaptiveLifo<T> {
         if let Some((oldest, Some(deadline))) = self.oldest()
             && oldest == ticket
         {
+            self.patience.record(deadline, self.last_pop, now);
+        }
+    }
+
+    /// Records that a request was cancelled after it had left the queue. If each one leaves just before its
+    /// caller gives up, these are the only cancellations.
+    pub(super) fn note_later_cancellation(&mut self, deadline: Deadline, now: Time) {
+        if !self.waiting.is_empty() {
             self.patience.record(deadline, self.last_pop, now);
         }
     }

@@ -166,7 +166,10 @@ impl Channel {
                     | Failure::ShuttingDown
                     | Failure::MissingFromState,
                 ) => {}
-                status => return Ok((worker, status)),
+                status => {
+                    permit.finished();
+                    return Ok((worker, status));
+                }
             }
             permit.refused();
         }

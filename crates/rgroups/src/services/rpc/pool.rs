@@ -72,7 +72,15 @@ pub(super) enum NoWorker {
 pub(super) struct Permit<'a> {
     pool: &'a Pool,
     assignment: Assignment,
-    is_refused: bool,
+    deadline: Deadline,
+    end: RequestEnd,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum RequestEnd {
+    Cancelled,
+    Refused,
+    Finished,
 }
 
 impl Permit<'_> {
@@ -86,7 +94,12 @@ impl Permit<'_> {
 
     /// Records that the worker has not taken the request.
     pub(super) fn refused(mut self) {
-        self.is_refused = true;
+        self.end = RequestEnd::Refused;
+    }
+
+    /// Records that the request has a final result.
+    pub(super) fn finished(mut self) {
+        self.end = RequestEnd::Finished;
     }
 }
 
@@ -96,13 +109,18 @@ impl Drop for Permit<'_> {
         let Assignment { worker, room, at } = self.assignment;
         if let Some(window) = state.workers.get_mut(&worker) {
             window.finish();
-            if self.is_refused {
+            if let RequestEnd::Refused = self.end {
                 window.shrink(room, at, self.pool.clock.now());
             }
         }
-        if !state.backlog.is_empty() {
-            state.assign_backlog(self.pool.clock.now());
+        if state.backlog.is_empty() {
+            return;
         }
+        let now = self.pool.clock.now();
+        if let RequestEnd::Cancelled = self.end {
+            state.backlog.note_later_cancellation(self.deadline, now);
+        }
+        state.assign_backlog(now);
     }
 }
 
@@ -110,6 +128,7 @@ impl Drop for Permit<'_> {
 struct Waiter<'a> {
     pool: &'a Pool,
     ticket: Ticket,
+    deadline: Deadline,
     assigned: oneshot::Receiver<Assignment>,
 }
 
@@ -120,7 +139,7 @@ impl Drop for Waiter<'_> {
         state.backlog.remove(self.ticket);
         drop(state);
         if let Ok(assignment) = self.assigned.try_recv() {
-            drop(self.pool.permit(assignment));
+            drop(self.pool.permit(assignment, self.deadline));
         }
     }
 }
@@ -168,8 +187,8 @@ impl Pool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn permit(&self, assignment: Assignment) -> Permit<'_> {
-        Permit { pool: self, assignment, is_refused: false }
+    fn permit(&self, assignment: Assignment, deadline: Deadline) -> Permit<'_> {
+        Permit { pool: self, assignment, deadline, end: RequestEnd::Cancelled }
     }
 
     pub(super) fn set_workers(&self, workers: &[Uuid]) {
@@ -209,7 +228,7 @@ impl Pool {
             if state.backlog.is_empty()
                 && let Some(assignment) = state.assign(now)
             {
-                return Ok(self.permit(assignment));
+                return Ok(self.permit(assignment, claim.deadline));
             }
             if state.backlog.len() >= MAX_CALLS && !is_retry {
                 return Err(NoWorker::BacklogFull);
@@ -218,7 +237,7 @@ impl Pool {
             state.backlog.push(ticket, Some(claim.deadline), sender);
             state.assign_backlog(now);
             (
-                Waiter { pool: self, ticket, assigned },
+                Waiter { pool: self, ticket, deadline: claim.deadline, assigned },
                 !std::mem::replace(&mut state.has_ticker, true),
             )
         };
@@ -226,7 +245,7 @@ impl Pool {
             self.tasks.spawn(Box::pin(Arc::clone(self).tick_while_calls_wait()));
         }
         match self.clock.timeout_at(claim.deadline.at, &mut waiter.assigned).await {
-            Some(Ok(assignment)) => Ok(self.permit(assignment)),
+            Some(Ok(assignment)) => Ok(self.permit(assignment, claim.deadline)),
             Some(Err(_)) => Err(NoWorker::Closed),
             None => Err(NoWorker::TimedOut { workers: self.lock().workers.len() }),
         }

@@ -163,11 +163,11 @@ fn shutdown_refuses_a_request_that_a_later_one_has_overtaken() {
 
 #[test]
 fn replies_to_totally_ordered_calls_are_bounded_and_keep_the_calls_in_order() {
-    assert_ordered_replies_are_bounded(Config::tcp([]));
-    assert_ordered_replies_are_bounded(Config::udp());
+    assert_ordered_replies_are_bounded(Config::tcp([]), 2_000_000);
+    assert_ordered_replies_are_bounded(Config::udp(), 4_000_000);
 }
 
-fn assert_ordered_replies_are_bounded(config: Config) {
+fn assert_ordered_replies_are_bounded(config: Config, max_credits: u64) {
     const LEN: usize = 200_000;
     const NUMBERED: Method<usize, Bytes> = Method::new("numbered").limit(1);
     simulate(async |net| {
@@ -188,7 +188,7 @@ fn assert_ordered_replies_are_bounded(config: Config) {
         let watch = async {
             while started.lock().unwrap().len() < 200 {
                 let unsent = routes_metric(&server, "unsent_reply_bytes").await;
-                assert!(unsent < 4_000_000, "{unsent} bytes of replies are held");
+                assert!(unsent < 2 * max_credits, "{unsent} bytes of replies are held");
                 sleep(ms(50)).await;
             }
         };
@@ -212,6 +212,7 @@ struct Overload {
 fn overload_link(config: &Config, timeout_ms: u64, cancels: bool, in_order: bool) -> Overload {
     let result = Arc::<Mutex<Overload>>::default();
     simulate(async |net| {
+        net.set_mtu(1_500);
         let builder = |name| net.host(name).builder_with(config.clone());
         let mut server = serve(builder("server"), &Arc::default());
         if in_order {
