@@ -1,8 +1,10 @@
 //! The *directory*: a map in the store with the count and the hosts of one set of shards.
 
+use std::time::Duration;
+
 use rgroups::{
     Address, Channel, CoordinationError, CoordinationErrorKind, EntryGuard, Map, MapChanges,
-    MapReplica,
+    MapReplica, StoreRole,
 };
 
 use super::placement::Hosts;
@@ -11,12 +13,42 @@ use super::{Layout, ShardError};
 const COUNT_KEY: &str = "count";
 /// Followed by the host's address in hexadecimal digits. The value is the host's count.
 const HOST_PREFIX: &str = "host/";
+/// Ends the key of a host that is a replica of the store.
+const REPLICA_SUFFIX: &str = "/replica";
+/// While this entry exists, no shard is assigned; see [`final_save`](super::final_save).
+const SUSPENDED_KEY: &str = "suspended";
 
 #[derive(Debug)]
 pub(super) struct Directory {
     layout: Layout,
-    local: Address,
+    channel: Channel,
     map: Map<String, u32>,
+}
+
+/// The hosts in a [`Directory`], each with whether it is a replica of the store.
+#[derive(Debug)]
+pub(super) struct Listing(Vec<(Address, bool)>);
+
+impl Listing {
+    /// Selects the hosts that have `count` shards.
+    fn new(entries: impl IntoIterator<Item = (String, u32)>, count: u32) -> Self {
+        let mut hosts = Vec::new();
+        for (key, _) in entries.into_iter().filter(|(_, own_count)| *own_count == count) {
+            let Some(host) = key.strip_prefix(HOST_PREFIX) else { continue };
+            if let Ok(bits) = u128::from_str_radix(host.trim_end_matches(REPLICA_SUFFIX), 16) {
+                hosts.push((Address::from_bits(bits), host.ends_with(REPLICA_SUFFIX)));
+            }
+        }
+        Self(hosts)
+    }
+
+    pub(super) fn contains(&self, member: Address) -> bool {
+        self.0.iter().any(|(host, _)| *host == member)
+    }
+
+    pub(super) fn replicas(&self) -> impl Iterator<Item = Address> {
+        self.0.iter().filter(|(_, is_replica)| *is_replica).map(|(host, _)| *host)
+    }
 }
 
 /// A local copy of a [`Directory`].
@@ -31,6 +63,11 @@ impl Layout {
     /// Returns the name of the directory, which is also the prefix of the locks.
     pub(super) fn store_name(self) -> String {
         format!("rgroups.shards/{}", self.name)
+    }
+
+    /// Returns the key under which the metadata of a host has its count.
+    pub(super) fn metadata_key(self) -> String {
+        format!("shards/{}", self.name)
     }
 
     pub(super) fn store_error(self, source: CoordinationError) -> ShardError {
@@ -64,7 +101,7 @@ impl ShardError {
 impl Directory {
     pub(super) fn new(channel: &Channel, layout: Layout) -> Self {
         let map = channel.map(&layout.store_name()).skip_undecodable();
-        Self { layout, local: channel.address(), map }
+        Self { layout, channel: channel.clone(), map }
     }
 
     /// Records this member's count, unless the directory has one. Fails if that is another.
@@ -78,8 +115,22 @@ impl Directory {
 
     /// Lists this member as a host until the guard is dropped.
     pub(super) async fn enlist(&self) -> Result<EntryGuard, ShardError> {
-        let key = format!("{HOST_PREFIX}{:032x}", self.local.to_bits());
+        let mut key = format!("{HOST_PREFIX}{:032x}", self.channel.address().to_bits());
+        if self.channel.store_status().is_some_and(|status| status.role != StoreRole::Client) {
+            key += REPLICA_SUFFIX;
+        }
         self.map.hold(key, self.layout.count).await.map_err(|error| self.layout.store_error(error))
+    }
+
+    /// Assigns no shard to any host for `duration`.
+    pub(super) async fn suspend(&self, duration: Duration) -> Result<(), CoordinationError> {
+        let map = self.map.clone().with_ttl(duration);
+        map.put(SUSPENDED_KEY.to_owned(), self.layout.count).await.map(drop)
+    }
+
+    pub(super) async fn list(&self) -> Result<Listing, CoordinationError> {
+        let entries = self.map.list().await?.entries.into_iter();
+        Ok(Listing::new(entries.map(|(key, entry)| (key, entry.value)), self.layout.count))
     }
 
     pub(super) async fn replica(&self) -> Result<DirectoryReplica, ShardError> {
@@ -96,16 +147,11 @@ impl DirectoryReplica {
             return Ok(None);
         };
         self.layout.check_count(*count)?;
-        let mut hosts = Vec::new();
-        for (key, own_count) in &entries {
-            if let Some(digits) = key.strip_prefix(HOST_PREFIX)
-                && let Ok(bits) = u128::from_str_radix(digits, 16)
-                && own_count == count
-            {
-                hosts.push(Address::from_bits(bits));
-            }
+        if entries.iter().any(|(key, _)| key == SUSPENDED_KEY) {
+            return Ok(Some(Hosts::default()));
         }
-        Ok(Some(Hosts::new(hosts)))
+        let Listing(hosts) = Listing::new(entries, self.layout.count);
+        Ok(Some(Hosts::new(hosts.into_iter().map(|(host, _)| host))))
     }
 
     /// Waits for a change. Returns false once the channel is closed.

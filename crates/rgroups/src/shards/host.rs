@@ -171,7 +171,7 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
             builder = register(builder, Arc::clone(&members));
         }
         let layout = settings.layout;
-        builder.metadata(metadata_key(layout), layout.count.to_string()).on_join(move |channel| {
+        builder.metadata(layout.metadata_key(), layout.count.to_string()).on_join(move |channel| {
             let (settings, members) = (Arc::clone(&settings), Arc::clone(&members));
             async move {
                 check_cluster(&channel, layout).await?;
@@ -186,10 +186,6 @@ fn invalid(action: &str, why: impl fmt::Display) -> Rejection {
     Rejection::Invalid(format!("failed to {action}: {why}"))
 }
 
-fn metadata_key(layout: Layout) -> String {
-    format!("shards/{}", layout.name)
-}
-
 /// Fails if this member can never host the shards.
 async fn check_cluster(channel: &Channel, layout: Layout) -> Result<(), ShardError> {
     // Without a store, this gets the error at once.
@@ -200,7 +196,7 @@ async fn check_cluster(channel: &Channel, layout: Layout) -> Result<(), ShardErr
         }
     }
     // The first members join before they can found the store.
-    let (view, key) = (channel.view(), metadata_key(layout));
+    let (view, key) = (channel.view(), layout.metadata_key());
     let oldest =
         view.members().iter().find_map(|member| view.metadata(*member, &key)?.parse().ok());
     layout.check_count(oldest.unwrap_or(layout.count))

@@ -61,6 +61,7 @@
 mod client;
 mod directory;
 mod error;
+mod final_save;
 mod handler;
 mod host;
 mod owner;

@@ -12,8 +12,8 @@ use super::host::{Members, Settings};
 use super::owner::Owner;
 use super::placement::Hosts;
 use super::slot::{Phase, Slot};
-use super::wait::{Watched, until};
-use super::{ShardError, report};
+use super::wait::{Watched, until, within};
+use super::{ShardError, final_save, report};
 
 /// How often the leases of the shards are checked, and the member's report is updated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -82,6 +82,9 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         for slot in &self.slots {
             slot.wait_until(|slot| matches!(slot.phase, Phase::Idle)).await;
         }
+        // If the store fails first, the hosts that could not save log that themselves.
+        let final_save = final_save::before_leaving(&self.channel, self.settings.layout);
+        within(&self.channel, self.settings.transfer_timeout, final_save).await;
     }
 
     async fn host(self: &Arc<Self>) {

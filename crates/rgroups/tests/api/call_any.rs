@@ -294,6 +294,19 @@ fn handler_gets_the_headers_and_its_error_is_final() {
 }
 
 #[test]
+fn worker_that_joins_beside_a_silent_member_causes_no_report_of_missed_messages() {
+    simulate(async |net| {
+        let (_coordinator, host) = (client(&net, "coordinator").await, net.host("silent"));
+        let publisher = join(host.builder_with(Config::tcp([]))).await;
+        host.pause(secs(6));
+        let _worker = Started::default().worker(&net.host("A"), ms(1)).await;
+        sleep(secs(8)).await;
+        let outcome = publisher.flush(Some(secs(5))).await.unwrap();
+        assert!(outcome.is_success(), "{outcome:?}");
+    });
+}
+
+#[test]
 fn method_is_found_again_after_many_others_have_displaced_its_pool() {
     simulate(async |net| {
         let worker = Started::default().worker(&net.host("A"), ms(1)).await;

@@ -9,9 +9,9 @@ use crate::simulated::{LEASE, begin, is_leader, join, ms, secs, simulate, until}
 use crate::warnings;
 use futures_util::future::join_all;
 use rgroups::rpc::{Method, RoutedOptions, RpcError};
-use rgroups::shards::{KeyCallError, ShardClient, ShardError, Shards};
+use rgroups::shards::{KeyCallError, Shard, ShardClient, ShardError, Shards};
 use rgroups::testing::{Host, TestNet};
-use rgroups::{Channel, ChannelBuilder, Config, ConnectError, Diagnose};
+use rgroups::{Channel, ChannelBuilder, Config, ConnectError, Diagnose, Map};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Database {
 
     fn add_host(&self, shards: Shards<u32>, builder: ChannelBuilder) -> ChannelBuilder {
         let [loader, saver, recorder] = [(); 3].map(|()| self.clone());
-        let load = move |shard: rgroups::shards::Shard| {
+        let load = move |shard: Shard| {
             let database = loader.clone();
             async move {
                 let fault = database.lock().load_fault;
@@ -342,6 +342,51 @@ fn members_of_a_cloned_builder_have_their_own_shards() {
             first.clone().close().await.unwrap();
         }
     });
+}
+
+#[test]
+fn stopping_all_voters_loses_no_state_that_is_saved_in_the_store() {
+    fn saved(shard: &Shard) -> Map<u32, Counters> {
+        shard.channel().map("saved").fenced(shard.token())
+    }
+    async fn start(host: &Host, save_time: Duration) -> Channel {
+        let shards = COUNTERS.host(
+            async |shard| {
+                Ok(Mutex::new(saved(&shard).get(&shard.index()).await?.unwrap_or_default()))
+            },
+            move |shard, counters: Arc<Mutex<Counters>>| async move {
+                sleep(save_time).await;
+                let copy = counters.lock().expect("not poisoned").clone();
+                Ok(saved(&shard).put(shard.index(), copy).await.map(drop)?)
+            },
+        );
+        let shards = shards.serve(ADD, async |counters, _, key, _| {
+            let mut counters = counters.lock().expect("not poisoned");
+            Ok(*counters.entry(key).and_modify(|count| *count += 1).or_insert(1))
+        });
+        join(shards.add_to(builder(host).voters(3).data_dir("store"))).await
+    }
+    for interval in [ms(0), ms(30), secs(3)] {
+        simulate(async |net| {
+            let hosts = net.hosts(["A", "B", "C"]);
+            for expected in 1..=2 {
+                let mut members = Vec::new();
+                for (host, save_time) in hosts.iter().zip([0, 0, 300]) {
+                    members.push(start(host, ms(save_time)).await);
+                }
+                sleep(LEASE * 4).await;
+                let client = COUNTERS.client(&members[0]);
+                for key in 0..100 {
+                    assert_eq!(client.call(&key, ADD, &0).await, Ok(expected), "{interval:?}");
+                }
+                join_all((0..).zip(&members).map(async |(index, member)| {
+                    sleep(interval * index).await;
+                    assert_eq!(member.shutdown(secs(20)).await, Ok(()));
+                }))
+                .await;
+            }
+        });
+    }
 }
 
 fn cause(error: ConnectError) -> ShardError {

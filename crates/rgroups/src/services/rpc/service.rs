@@ -108,12 +108,7 @@ impl Extension for Registry {
             };
             let replaced = match method {
                 MethodName::Named(name) => {
-                    let route = Route::new(RouteKind::Method, name);
-                    if shared.has_direct_routes {
-                        let announcement = Command::Route(RouteEvent::Subscribe(route.clone()));
-                        shared.commands.push(Request::Command(announcement));
-                    }
-                    service.named.insert(name.clone(), start(route))
+                    service.named.insert(name.clone(), start(Route::new(RouteKind::Method, name)))
                 }
                 MethodName::Numbered(n) => service.numbered.insert(*n, start(numbered_route(*n))),
             };
@@ -137,6 +132,19 @@ impl Extension for Registry {
         }
         shared.services.insert(Arc::new(service));
         Ok(())
+    }
+
+    /// Makes the member a worker. The join does not wait for this: a caller that learns it late misses nothing.
+    fn joined(&self, channel: &Channel) {
+        let shared = channel.shared();
+        for (method, ..) in &self.handlers {
+            if let MethodName::Named(name) = method
+                && shared.has_direct_routes
+            {
+                let announcement = RouteEvent::Subscribe(Route::new(RouteKind::Method, name));
+                shared.commands.push(Request::Command(Command::Route(announcement)));
+            }
+        }
     }
 }
 
