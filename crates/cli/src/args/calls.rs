@@ -25,7 +25,7 @@ pub(crate) struct RequestArgs {
     #[arg(long, conflicts_with = "to")]
     pub(crate) role: Option<String>,
     /// Call one of the members that serve the typed method, and have a free handler.
-    #[arg(long, requires = "data", conflicts_with_all = ["to", "role", "wait"])]
+    #[arg(long, requires = "data", conflicts_with_all = ["args", "to", "role", "wait"])]
     pub(crate) any: bool,
     /// Responses to wait for.
     #[arg(long, value_enum, default_value_t = WaitMode::All)]

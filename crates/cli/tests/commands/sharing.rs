@@ -61,6 +61,7 @@ fn request_any_calls_one_member_that_serves_the_method() {
     assert_eq!(request("halve", "7").code, Some(5));
     let output = request("double", "7");
     assert!(output.code != Some(0) && format!("{output:?}").contains("RG0816"), "{output:?}");
+    assert_eq!(run(&net, &["request", "demo", "halve", "--any", "int:6"]).code, Some(2));
     drop((bystander, worker));
 }
 

@@ -70,7 +70,7 @@ impl Channel {
     /// the shutdown waits for itself, so it should spawn a task instead.
     ///
     /// # Errors
-    /// Returns [`CloseError::Abandoned`] if handlers or jobs were still running,
+    /// Returns [`CloseError::Failed`] if shards were not saved, [`CloseError::Abandoned`] if handlers or jobs were still running,
     /// [`CloseError::Undelivered`] if accepted messages may be lost,
     /// [`CloseError::Unconsumed`] if a stream did not consume the messages that had arrived, and
     /// [`CloseError::Unconfirmed`] if the leave was not confirmed in time.
@@ -119,6 +119,9 @@ impl Channel {
         }
         let status = ended().await;
         coop::consume_budget().await;
+        if let Some(reason) = shared.work.failure.get() {
+            return Err(CloseError::Failed { reason: reason.clone() });
+        }
         match shared.undelivered.get() {
             Some(error) => Err(error.clone()),
             None if !is_drained && running > 0 => Err(CloseError::Abandoned { running }),

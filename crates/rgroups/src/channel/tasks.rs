@@ -13,7 +13,15 @@ use crate::driver::work::Job;
 #[derive(Debug)]
 #[must_use = "the shutdown continues when the guard is dropped"]
 pub struct ShutdownGuard {
-    _job: Job,
+    job: Job,
+}
+
+impl ShutdownGuard {
+    /// Lets the shutdown continue, and makes it return [`CloseError::Failed`](crate::CloseError::Failed) with
+    /// `reason`. If several guards fail, the first reason is kept.
+    pub fn fail(self, reason: impl Into<String>) {
+        self.job.fail(reason.into());
+    }
 }
 
 impl Channel {
@@ -66,6 +74,6 @@ impl Channel {
     /// resolved. If the drain times out first, the shutdown returns
     /// [`CloseError::Abandoned`](crate::CloseError::Abandoned).
     pub fn delay_shutdown(&self) -> ShutdownGuard {
-        ShutdownGuard { _job: self.shared().work.begin() }
+        ShutdownGuard { job: self.shared().work.begin() }
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the application code that a shutdown waits for: RPC handlers, and jobs under a lock.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
 
 use crate::watch::Watch;
 
@@ -11,6 +11,8 @@ pub(crate) struct Work {
     /// The part of `running` that is RPC requests.
     requests: AtomicUsize,
     draining: AtomicBool,
+    /// The first reason for which a job has reported that it could not finish.
+    pub(crate) failure: OnceLock<String>,
     /// Signals the start of the drain, and each job that ends during it.
     changed: Watch<()>,
 }
@@ -62,6 +64,12 @@ impl Work {
     /// Waits, during a drain, until no job is running.
     pub(crate) async fn idle(&self) {
         self.changed.wait_for(|()| (self.running() == 0).then_some(())).await;
+    }
+}
+
+impl Job {
+    pub(crate) fn fail(self, reason: String) {
+        self.work.failure.get_or_init(|| reason);
     }
 }
 

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use rgroups::codec::{Cbor, Codec};
 use rgroups::rpc::{CallError, CallOptions, Method, RoutedOptions, RpcError};
-use rgroups::{Address, Channel, SendError};
+use rgroups::{Address, Channel};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::directory::Directory;
+use super::nested::{self, NestedCall};
 use super::placement::{Hosts, shard_of};
 use super::protocol::{Rejection, Request, carrier};
 use super::wait::{Watched, until, within};
@@ -186,15 +187,26 @@ impl Inner {
         let (mut remaining, mut backoff, mut interruption) = (timeout, MIN_BACKOFF, None);
         let failure = loop {
             let (assignee, version) = self.assignee(index);
-            let attempt = match assignee {
-                Ok(host) => {
+            let nested = nested::start(&NestedCall {
+                from: self.channel.address(),
+                assignee: assignee.as_ref().ok().copied(),
+                index,
+                method: method.name(),
+                request,
+                headers: &headers,
+                timeout: remaining,
+            });
+            let attempt = match (nested, assignee) {
+                (Some(response), _) => self.classify(self.channel.address(), index, response.await),
+                (None, _) if !self.channel.is_open() => Attempt::Failed(RpcError::Closed.into()),
+                (None, Ok(host)) => {
                     let options = CallOptions::default()
                         .with_timeout(remaining)
                         .with_headers(headers.clone());
                     let result = self.channel.call_with(host, method, request, options).await;
                     self.classify(host, index, result)
                 }
-                Err(attempt) => attempt,
+                (None, Err(attempt)) => attempt,
             };
             let failure = match attempt {
                 Attempt::Done(host, result) => return Ok((host, result)),
@@ -222,13 +234,9 @@ impl Inner {
         let name = self.layout.name;
         let routing = self.routing.lock();
         let assignee = match &routing.hosts {
-            Some(Ok(hosts)) => match hosts.assignee(index) {
-                Some(host) => Ok(host),
-                None if self.channel.is_open() => {
-                    Err(Attempt::NotRun(ShardError::NoHost { name }.into()))
-                }
-                None => Err(Attempt::Failed(RpcError::Send(SendError::Closed).into())),
-            },
+            Some(Ok(hosts)) => {
+                hosts.assignee(index).ok_or(Attempt::NotRun(ShardError::NoHost { name }.into()))
+            }
             Some(Err(error)) if error.is_permanent() => Err(Attempt::Failed(error.clone().into())),
             Some(Err(error)) => Err(Attempt::NotRun(error.clone().into())),
             None => Err(Attempt::NotRun(self.directory_missing().into())),

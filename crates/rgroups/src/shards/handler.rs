@@ -44,54 +44,73 @@ impl<S> Drop for QueuedRequest<'_, S> {
 }
 
 /// Counts a handler, for which a handover waits.
-struct RunningHandler<'a, S> {
-    slot: &'a Watched<Slot<S>>,
+pub(super) struct RunningHandler<S> {
+    hosted: Arc<HostedShards<S>>,
+    index: u32,
     ownership: Arc<Ownership<S>>,
 }
 
-impl<'a, S> RunningHandler<'a, S> {
-    /// Returns `None` if the shard admits no requests.
-    fn start(slot: &'a Watched<Slot<S>>) -> Option<Self> {
-        let mut state = slot.lock();
-        let ownership = Arc::clone(state.serving()?);
-        state.running += 1;
-        Some(Self { slot, ownership })
+impl<S> RunningHandler<S> {
+    /// Returns `None` if `admit` finds no ownership.
+    fn start(
+        hosted: &Arc<HostedShards<S>>,
+        index: u32,
+        admit: fn(&Slot<S>) -> Option<&Arc<Ownership<S>>>,
+    ) -> Option<Self> {
+        let mut slot = hosted.slots[index as usize].lock();
+        let ownership = Arc::clone(admit(&slot)?);
+        slot.running += 1;
+        Some(Self { hosted: Arc::clone(hosted), index, ownership })
+    }
+
+    pub(super) fn start_nested(hosted: &Arc<HostedShards<S>>, index: u32) -> Option<Self> {
+        Self::start(hosted, index, Slot::serving_nested)
     }
 }
 
-impl<S> Drop for RunningHandler<'_, S> {
+impl<S> Drop for RunningHandler<S> {
     fn drop(&mut self) {
-        let mut state = self.slot.lock();
+        let slot = &self.hosted.slots[self.index as usize];
+        let mut state = slot.lock();
         state.running -= 1;
         if state.running == 0 && state.serving().is_none() {
             drop(state);
-            self.slot.modify(|_| ());
+            slot.modify(|_| ());
         }
     }
 }
 
 /// Waits for the shard of `key`, the key's turn and a slot of the method, in all for at most `max_wait`.
-/// Then runs `job`.
+/// Then runs `job`. A `nested` request has been admitted to the shard already.
 pub(super) async fn run<S, F: Future>(
-    hosted: &HostedShards<S>,
+    hosted: &Arc<HostedShards<S>>,
     method_index: usize,
     key: Bytes,
     max_wait: Duration,
+    nested: Option<RunningHandler<S>>,
     job: impl FnOnce(Arc<S>) -> F,
 ) -> Result<F::Output, Rejection> {
-    let channel = &hosted.channel;
-    let slot = &hosted.slots[shard_of(&key, hosted.settings.layout.count) as usize];
+    let (channel, index) = (&hosted.channel, shard_of(&key, hosted.settings.layout.count));
+    let slot = &hosted.slots[index as usize];
     let queued = QueuedRequest::new(slot, key);
+    let is_nested = nested.is_some();
     let admission = async {
-        slot.wait_until(|slot| !is_arriving(slot)).await;
         let turns =
             async { (queued.turn.lock().await, hosted.methods[method_index].acquire().await) };
+        if is_nested {
+            return Some(turns.await);
+        }
+        slot.wait_until(|slot| !is_arriving(slot)).await;
         until(slot.wait_until(|slot| slot.serving().is_none()), turns).await
     };
     let Some(_turns) = within(channel, max_wait, admission).await.flatten() else {
+        if is_nested {
+            return Err(Rejection::Overloaded);
+        }
         return Err(rejection(channel, &slot.lock(), Rejection::Overloaded));
     };
-    let Some(running) = RunningHandler::start(slot) else {
+    let Some(running) = nested.or_else(|| RunningHandler::start(hosted, index, Slot::serving))
+    else {
         return Err(rejection(channel, &slot.lock(), not_assigned()));
     };
     let Ownership { guard, state } = &*running.ownership;
@@ -119,7 +138,7 @@ fn rejection<S>(channel: &Channel, slot: &Slot<S>, otherwise: Rejection) -> Reje
         Phase::Serving(_) => return otherwise,
         Phase::Failed(failure) => failure.clone(),
         Phase::Loading => "it is still loading the shard".to_owned(),
-        Phase::Releasing => "it is still saving the shard".to_owned(),
+        Phase::Releasing(_) => "it is still saving the shard".to_owned(),
         Phase::Idle | Phase::Acquiring => match channel.store_status() {
             Some(status) if status.availability != Availability::Available => status.to_string(),
             _ => "it waits for the previous owner to release the shard".to_owned(),

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rgroups::codec::{Cbor, Codec};
 use rgroups::rpc::{Caller, Method};
 use rgroups::{Address, Channel, ChannelBuilder};
@@ -14,10 +15,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::directory::Directory;
+use super::handler::RunningHandler;
 use super::protocol::{Rejection, Request, carrier};
 use super::supervisor::{self, HostedShards};
 use super::wait::Watched;
-use super::{Layout, Shard, ShardError, Shards, handler};
+use super::{Layout, Shard, ShardError, Shards, handler, nested};
 
 /// The error of a function that loads or saves a shard.
 pub type TransferError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,8 +29,20 @@ type Transfer<T> = Pin<Box<dyn Future<Output = Result<T, TransferError>> + Send>
 /// The members that a builder and its clones have started, while they host the shards.
 pub(super) type Members<S> = Arc<Watched<BTreeMap<Address, Arc<HostedShards<S>>>>>;
 
-/// Adds the RPC handler of one method to a builder.
-type Registration<S> = Box<dyn FnOnce(ChannelBuilder, Members<S>) -> ChannelBuilder + Send>;
+type Handling = Pin<Box<dyn Future<Output = Result<Bytes, Rejection>> + Send>>;
+type Respond<S> = dyn Fn(Arc<HostedShards<S>>, Caller, Request, Option<RunningHandler<S>>) -> Handling
+    + Send
+    + Sync;
+
+/// A method whose types are erased.
+pub(super) struct HostedMethod<S> {
+    pub(super) name: &'static str,
+    pub(super) limit: usize,
+    pub(super) runs_to_completion: bool,
+    carrier: Method<Request, Bytes, Rejection>,
+    /// Decodes, admits and handles a request. The last argument is that of [`handler::run`].
+    pub(super) respond: Box<Respond<S>>,
+}
 
 /// The settings that all of a host's shards share.
 pub(super) struct Settings<S> {
@@ -37,8 +51,7 @@ pub(super) struct Settings<S> {
     pub(super) save: Box<dyn Fn(Shard, Arc<S>) -> Transfer<()> + Send + Sync>,
     pub(super) transfer_limit: usize,
     pub(super) transfer_timeout: Duration,
-    /// The limit of each method, in the order of registration.
-    pub(super) method_limits: Vec<usize>,
+    pub(super) methods: Vec<HostedMethod<S>>,
 }
 
 /// The part of a member that owns shards with keys of type `K`, each with a state of type `S`. Created by
@@ -46,7 +59,6 @@ pub(super) struct Settings<S> {
 #[must_use = "a host takes effect in `add_to`"]
 pub struct ShardHost<K, S> {
     settings: Settings<S>,
-    methods: Vec<Registration<S>>,
     key: PhantomData<fn(K)>,
 }
 
@@ -59,8 +71,9 @@ impl<K> Shards<K> {
     /// doubles from 100 ms to 5 s.
     ///
     /// `save` stores the state before the member gives the shard up, after its last handler has ended. It is
-    /// tried three times. If it still fails, the member logs RG0982 and releases the shard, whose successor
-    /// loads the last state that was saved. It is not called after a loss of the lease.
+    /// repeated for 3 s. If it still fails, the member logs RG0982 and releases the shard, whose successor
+    /// loads the last state that was saved. A shutdown then returns
+    /// [`CloseError::Failed`](rgroups::CloseError::Failed). `save` is not called after a loss of the lease.
     pub fn host<S, L, V>(
         self,
         load: impl Fn(Shard) -> L + Send + Sync + 'static,
@@ -77,9 +90,9 @@ impl<K> Shards<K> {
             save: Box::new(move |shard, state| Box::pin(save(shard, state))),
             transfer_limit: 128,
             transfer_timeout: Duration::from_secs(30),
-            method_limits: Vec::new(),
+            methods: Vec::new(),
         };
-        ShardHost { settings, methods: Vec::new(), key: PhantomData }
+        ShardHost { settings, key: PhantomData }
     }
 }
 
@@ -103,43 +116,31 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
         C: Codec,
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let (layout, method_index) = (self.settings.layout, self.methods.len());
-        self.settings.method_limits.push(method.concurrency());
-        let (carrier, handler) = (carrier(method), Arc::new(handler));
-        let respond = move |members: &Members<S>, caller: Caller, request: Request| {
-            let hosted = members.lock().get(&caller.channel().address()).cloned();
+        let (method_index, handler) = (self.settings.methods.len(), Arc::new(handler));
+        let respond: Box<Respond<S>> = Box::new(move |hosted, caller, request, nested| {
             let handler = Arc::clone(&handler);
-            async move {
-                let Request(name, count, encoded_key, args) = request;
-                if name != layout.name {
-                    return Err(invalid(
-                        "call the method",
-                        format!("it belongs to the shards {:?}", layout.name),
-                    ));
-                }
-                if count != layout.count {
-                    return Err(Rejection::Count(layout.count));
-                }
+            Box::pin(async move {
+                let Request(_, _, encoded_key, args) = request;
                 let key =
                     Cbor::decode(&encoded_key).map_err(|why| invalid("decode the key", why))?;
                 let args = C::decode(&args).map_err(|why| invalid("decode the arguments", why))?;
-                let hosted = hosted.ok_or_else(handler::not_assigned)?;
                 let max_wait = caller.remaining() / 2;
+                let outer = caller.clone();
                 let job = move |state| async move {
-                    let unencodable = |why| invalid("encode the result", why);
-                    match handler(state, caller, key, args).await {
-                        Ok(value) => Ok(C::encode(&value).map_err(unencodable)?.into()),
-                        Err(error) => {
-                            Err(Rejection::Handler(C::encode(&error).map_err(unencodable)?.into()))
-                        }
-                    }
+                    encode::<T, E, C>(handler(state, caller, key, args).await)
                 };
-                handler::run(&hosted, method_index, encoded_key, max_wait, job).await?
-            }
-        };
-        self.methods.push(Box::new(move |builder, members| {
-            builder.serve(carrier, move |caller, request| respond(&members, caller, request))
-        }));
+                let handling =
+                    handler::run(&hosted, method_index, encoded_key, max_wait, nested, job);
+                nested::scope(&hosted, outer, handling).await?
+            })
+        });
+        self.settings.methods.push(HostedMethod {
+            name: method.name(),
+            limit: method.concurrency(),
+            runs_to_completion: method.runs_to_completion(),
+            carrier: carrier(method),
+            respond,
+        });
         self
     }
 
@@ -167,10 +168,24 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
     /// later, as in a merge, the member logs RG0980 and takes no shards.
     pub fn add_to(self, mut builder: ChannelBuilder) -> ChannelBuilder {
         let (settings, members) = (Arc::new(self.settings), Members::default());
-        for register in self.methods {
-            builder = register(builder, Arc::clone(&members));
-        }
         let layout = settings.layout;
+        for (index, method) in settings.methods.iter().enumerate() {
+            let members = Arc::clone(&members);
+            builder = builder.serve(method.carrier, move |caller, request| {
+                let hosted = members.lock().get(&caller.channel().address()).cloned();
+                async move {
+                    check_request(layout, &request)?;
+                    let hosted: Arc<HostedShards<S>> = hosted.ok_or_else(handler::not_assigned)?;
+                    (hosted.settings.methods[index].respond)(
+                        Arc::clone(&hosted),
+                        caller,
+                        request,
+                        None,
+                    )
+                    .await
+                }
+            });
+        }
         builder.metadata(layout.metadata_key(), layout.count.to_string()).on_join(move |channel| {
             let (settings, members) = (Arc::clone(&settings), Arc::clone(&members));
             async move {
@@ -179,6 +194,27 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
                 Ok(())
             }
         })
+    }
+}
+
+fn check_request(layout: Layout, Request(name, count, ..): &Request) -> Result<(), Rejection> {
+    if name != layout.name {
+        return Err(invalid(
+            "call the method",
+            format!("it belongs to the shards {:?}", layout.name),
+        ));
+    }
+    if *count != layout.count {
+        return Err(Rejection::Count(layout.count));
+    }
+    Ok(())
+}
+
+fn encode<T: Serialize, E: Serialize, C: Codec>(result: Result<T, E>) -> Result<Bytes, Rejection> {
+    let unencodable = |why| invalid("encode the result", why);
+    match result {
+        Ok(value) => Ok(C::encode(&value).map_err(unencodable)?.into()),
+        Err(error) => Err(Rejection::Handler(C::encode(&error).map_err(unencodable)?.into())),
     }
 }
 

@@ -64,6 +64,7 @@ mod error;
 mod final_save;
 mod handler;
 mod host;
+mod nested;
 mod owner;
 mod placement;
 mod protocol;

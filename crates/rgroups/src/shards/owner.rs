@@ -18,7 +18,8 @@ use super::{Shard, TransferError};
 /// The delay after a failure. Each further one doubles it.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-const SAVE_ATTEMPTS: u32 = 3;
+/// The time after the first attempt to save at which no further one starts.
+const SAVE_RETRY_TIME: Duration = Duration::from_secs(3);
 
 /// Why an ownership has ended early, or has not begun.
 enum Setback {
@@ -51,11 +52,12 @@ impl<S> Owner<S> {
     pub(super) async fn run(self) {
         let mut backoff = MIN_BACKOFF;
         loop {
-            match self.own().await {
+            let result = self.own().await;
+            // This releases the lock.
+            self.enter(Phase::Acquiring);
+            match result {
                 Ok(()) => backoff = MIN_BACKOFF,
-                Err(Setback::Lost(loss)) => {
-                    self.hosted.warn("RG0915", self.index, &format!("lost it: {loss}"))
-                }
+                Err(Setback::Lost(loss)) => self.hosted.report_lost_lease(self.index, loss),
                 Err(Setback::Failed(failure)) => {
                     self.hosted.warn("RG0982", self.index, &failure);
                     self.enter(Phase::Failed(failure));
@@ -84,21 +86,22 @@ impl<S> Owner<S> {
         let loading = self.transfer(&guard, &self.hosted.loads, || (settings.load)(shard.clone()));
         let state = Arc::new(loading.await.map_err(Setback::during_load)?);
 
-        let ownership = Ownership { guard: Arc::clone(&guard), state: Arc::clone(&state) };
-        self.enter(Phase::Serving(Arc::new(ownership)));
+        let ownership =
+            Arc::new(Ownership { guard: Arc::clone(&guard), state: Arc::clone(&state) });
+        self.enter(Phase::Serving(Arc::clone(&ownership)));
         // The supervisor looks for lost leases, which spares each shard a timer.
         self.slot().wait_until(|slot| !slot.is_assigned || guard.is_lost().is_some()).await;
 
-        self.enter(Phase::Releasing);
+        self.enter(Phase::Releasing(ownership));
         // A loss of the lease cancels the handlers.
         self.slot().wait_until(|slot| slot.running == 0).await;
-        let mut attempt = 1;
+        let (retry_until, mut backoff) = (channel.uptime() + SAVE_RETRY_TIME, MIN_BACKOFF);
         loop {
             let save = || (settings.save)(shard.clone(), Arc::clone(&state));
             match self.transfer(&guard, &self.hosted.saves, save).await {
-                Err(Setback::Failed(_)) if attempt < SAVE_ATTEMPTS => {
-                    channel.sleep(MIN_BACKOFF * attempt).await;
-                    attempt += 1;
+                Err(Setback::Failed(_)) if channel.uptime() < retry_until => {
+                    channel.sleep(backoff.min(retry_until.saturating_sub(channel.uptime()))).await;
+                    backoff *= 2;
                 }
                 Err(Setback::Failed(why)) => {
                     self.hosted.report_failed_save(self.index, &why);

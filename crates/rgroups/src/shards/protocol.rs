@@ -5,7 +5,7 @@ use rgroups::rpc::Method;
 use serde::{Deserialize, Serialize};
 
 /// The name and the count of the shards, the key in CBOR, and the arguments in the method's codec.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Request(pub(super) String, pub(super) u32, pub(super) Bytes, pub(super) Bytes);
 
 /// Why a host has no result for a request.

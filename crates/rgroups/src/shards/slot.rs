@@ -27,7 +27,7 @@ pub(super) enum Phase<S> {
     /// Requests are admitted while the shard is assigned.
     Serving(Arc<Ownership<S>>),
     /// The task waits for the handlers, and saves.
-    Releasing,
+    Releasing(Arc<Ownership<S>>),
 }
 
 /// A held lock, and the state that was loaded under it.
@@ -53,6 +53,16 @@ impl<S> Slot<S> {
     pub(super) fn serving(&self) -> Option<&Arc<Ownership<S>>> {
         match &self.phase {
             Phase::Serving(ownership) if self.is_assigned => Some(ownership),
+            _ => None,
+        }
+    }
+
+    /// Returns the ownership under which a [nested request](super::nested) may start. A handover admits those
+    /// until its last handler has ended.
+    pub(super) fn serving_nested(&self) -> Option<&Arc<Ownership<S>>> {
+        match &self.phase {
+            Phase::Serving(ownership) => Some(ownership),
+            Phase::Releasing(ownership) if self.running > 0 => Some(ownership),
             _ => None,
         }
     }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rgroups::{Channel, Diagnose};
+use rgroups::{Channel, Diagnose, LockLoss};
 use tokio::sync::Semaphore;
 
 use super::directory::Directory;
@@ -31,6 +32,8 @@ pub(super) struct HostedShards<S> {
     pub(super) methods: Vec<Semaphore>,
     pub(super) loads: Semaphore,
     pub(super) saves: Semaphore,
+    /// The shards whose changes were lost. The count restarts with the drain.
+    unsaved: AtomicUsize,
     warnings: Watched<BTreeMap<&'static str, Warnings>>,
 }
 
@@ -59,9 +62,10 @@ pub(super) fn start<S: Send + Sync + 'static>(
     let hosted = Arc::new(HostedShards {
         channel: channel.clone(),
         slots: (0..settings.layout.count).map(|_| Watched::default()).collect(),
-        methods: settings.method_limits.iter().copied().map(semaphore).collect(),
+        methods: settings.methods.iter().map(|method| semaphore(method.limit)).collect(),
         loads: semaphore(settings.transfer_limit),
         saves: semaphore(settings.transfer_limit),
+        unsaved: AtomicUsize::new(0),
         warnings: Watched::default(),
         settings,
     });
@@ -69,8 +73,12 @@ pub(super) fn start<S: Send + Sync + 'static>(
     let registration = Registration(members, Arc::clone(&hosted));
     let shutdown_guard = channel.delay_shutdown();
     channel.spawn(async move {
-        let _held = (registration, shutdown_guard);
+        let _registration = registration;
         until(hosted.check_periodically(), hosted.host_until_shutdown()).await;
+        let (unsaved, name) = (hosted.unsaved.load(Ordering::Relaxed), hosted.settings.layout.name);
+        if unsaved > 0 {
+            shutdown_guard.fail(format!("{unsaved} shards of {name:?} were not saved"));
+        }
     });
 }
 
@@ -78,6 +86,7 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
     async fn host_until_shutdown(self: &Arc<Self>) {
         // Ending the hosting removes the member from the directory, so successors queue for the locks.
         until(self.channel.draining(), self.host()).await;
+        self.unsaved.store(0, Ordering::Relaxed);
         self.assign(&Hosts::default());
         for slot in &self.slots {
             slot.wait_until(|slot| matches!(slot.phase, Phase::Idle)).await;
@@ -169,8 +178,18 @@ impl<S> HostedShards<S> {
         }
     }
 
-    /// Logs every shard whose changes are lost.
+    pub(super) fn report_lost_lease(&self, index: u32, loss: LockLoss) {
+        self.unsaved.fetch_add(1, Ordering::Relaxed);
+        self.warn(
+            "RG0915",
+            index,
+            &format!("lost it, and its changes since the last save: {loss}"),
+        );
+    }
+
+    /// Logs every shard that could not be saved.
     pub(super) fn report_failed_save(&self, index: u32, why: &str) {
+        self.unsaved.fetch_add(1, Ordering::Relaxed);
         let (cluster, member) = (self.channel.cluster(), self.channel.name());
         let name = self.settings.layout.name;
         tracing::error!(

@@ -296,6 +296,12 @@ pub const ALL: &[Code] = &[
         "fix the cause that the message names",
     ),
     code(
+        "RG0322",
+        None,
+        "a shutdown could not finish some work, such as saving shards",
+        "see the earlier errors in the log",
+    ),
+    code(
         "RG0402",
         Some("JGRP000032"),
         "the destination's IP address and port are unknown",

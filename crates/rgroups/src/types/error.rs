@@ -438,14 +438,20 @@ pub enum CloseError {
     Unconfirmed(Duration),
     /// The drain timed out. The callers of the running RPC handlers get no response.
     #[error(
-        "left the cluster while {running} RPC handlers or jobs under a lock were still running"
+        "left the cluster while {running} RPC handlers, jobs under a lock or handovers of shards were still running"
     )]
     Abandoned {
         /// The number of handlers and jobs.
         running: usize,
     },
-    /// Accepted messages may be lost. Either a member granted no credit or sent no acknowledgement
-    /// for 2 s, or draining took 10 s in total.
+    /// A task has [failed](crate::ShutdownGuard::fail) to finish its work, such as a host that could not save
+    /// its shards. The member has left.
+    #[error("left the cluster, but {reason}")]
+    Failed {
+        /// The reason that the task has given.
+        reason: String,
+    },
+    /// Accepted messages may be lost, because a member granted no credit or sent no acknowledgement in time.
     #[error(
         "this member left the cluster, but its last messages may not have been delivered: timed \
          out waiting for {blocked_on} to accept or acknowledge them"
@@ -472,6 +478,7 @@ impl Diagnose for CloseError {
         match self {
             CloseError::Unconfirmed(_) => "RG0303",
             CloseError::Abandoned { .. } => "RG0320",
+            CloseError::Failed { .. } => "RG0322",
             CloseError::Undelivered { .. } => "RG0309",
             CloseError::Unconsumed { .. } => "RG0455",
         }

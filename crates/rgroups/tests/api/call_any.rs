@@ -1,10 +1,11 @@
 //! Calls to any worker.
 
 use crate::simulated::{begin, join, ms, secs, simulate, size, until};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, Method, RoutedOptions, RpcError};
 use rgroups::testing::{Host, TestNet};
-use rgroups::{Channel, ChannelBuilder, Config, Headers, SendError};
+use rgroups::{Channel, ChannelBuilder, Config, Headers};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -258,7 +259,7 @@ fn call_waits_for_a_worker_and_otherwise_names_the_method() {
         until(|| size(&caller) == 1).await;
         let call = begin(caller.call_any(JOB, &3)).await;
         caller.clone().close().await.unwrap();
-        assert_eq!(timeout(ms(10), call).await, Ok(Err(RpcError::Send(SendError::Closed).into())));
+        assert_eq!(timeout(ms(10), call).await, Ok(Err(RpcError::Closed.into())));
     });
 }
 
@@ -303,6 +304,63 @@ fn worker_that_joins_beside_a_silent_member_causes_no_report_of_missed_messages(
         sleep(secs(8)).await;
         let outcome = publisher.flush(Some(secs(5))).await.unwrap();
         assert!(outcome.is_success(), "{outcome:?}");
+    });
+}
+
+#[test]
+fn requests_that_overload_the_link_are_served_at_its_capacity() {
+    const UPLOAD: Method<Bytes, ()> = Method::new("upload");
+    simulate(async |net| {
+        let mut workers = Vec::new();
+        for host in &net.hosts(["A", "B", "C"]) {
+            let builder = host.builder_with(Config::tcp([]));
+            workers.push(join(builder.serve(UPLOAD, async |_, _| Ok(()))).await);
+        }
+        let caller = client(&net, "caller").await;
+        net.set_link_rate(Some(10_000_000));
+        // The link carries 12 requests a second, and the load is 40.
+        let mut calls = Vec::new();
+        for _ in 0..2_400 {
+            let caller = caller.clone();
+            calls.push(tokio::spawn(async move {
+                caller.call_any(UPLOAD, &vec![0; 100_000].into()).await
+            }));
+            sleep(ms(25)).await;
+        }
+        let last_30_seconds = join_all(calls.split_off(1_200)).await;
+        let succeeded =
+            last_30_seconds.iter().filter(|result| matches!(result, Ok(Ok(())))).count();
+        assert!(succeeded > 320, "{succeeded}");
+    });
+}
+
+#[test]
+fn worker_with_another_argument_type_fails_no_job() {
+    const OLD_JOB: Method<String, String> = Method::new("job");
+    simulate(async |net| {
+        let old = net.host("old").builder_with(Config::tcp([]));
+        let old = join(old.serve(OLD_JOB, async |_, text| Ok(text))).await;
+        let error = old.call_any(JOB, &1).await.unwrap_err();
+        assert!(error.to_string().contains("at old: failed to decode the arguments"), "{error}");
+        let _new = Started::default().worker(&net.host("new"), ms(20)).await;
+        let caller = client(&net, "caller").await;
+        let results = join_all((0..1_000).map(async |n| caller.call_any(JOB, &n).await)).await;
+        let failed = results.iter().filter(|result| result.is_err()).count();
+        assert_eq!(failed, 0);
+    });
+}
+
+#[test]
+fn backlog_of_a_caller_that_closes_has_not_run() {
+    simulate(async |net| {
+        let started = Started::default();
+        let _worker = started.worker(&net.host("A"), secs(5)).await;
+        let caller = client(&net, "caller").await;
+        let calls = begin(join_all((0..100).map(async |n| caller.call_any(JOB, &n).await))).await;
+        let (results, _) = tokio::join!(calls, caller.clone().close());
+        let unknown =
+            results.iter().filter(|result| result.as_ref().unwrap_err().may_have_run()).count();
+        assert_eq!((started.all().len(), unknown), (4, 5));
     });
 }
 

@@ -282,7 +282,12 @@ fn failing_save_is_logged_and_releases_the_shard() {
             let a = database.start(&net.host("cannot save")).await;
             assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
             database.lock().save_fault = Some(fault);
-            assert_eq!(a.shutdown(secs(10)).await, Ok(()));
+            sleep(secs(1)).await;
+            let error = a.shutdown(secs(10)).await.unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                "left the cluster, but 32 shards of \"counters\" were not saved"
+            );
             assert!(warnings::find("cannot save", "RG0982").unwrap().contains("changes are lost"));
             database.start(&net.host("B")).await;
             assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
@@ -387,6 +392,64 @@ fn stopping_all_voters_loses_no_state_that_is_saved_in_the_store() {
             }
         });
     }
+}
+
+#[test]
+fn save_outlasts_a_short_outage_of_the_database() {
+    simulate(async |net| {
+        let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+        let a = database.start(&net.host("A")).await;
+        assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+        database.lock().save_fault = Some(Fault::Error);
+        let shutdown = begin(a.shutdown(secs(10))).await;
+        sleep(secs(2)).await;
+        database.lock().save_fault = None;
+        assert_eq!(shutdown.await, Ok(()));
+        database.start(&net.host("B")).await;
+        assert_eq!(client.call(&1, ADD, &0).await, Ok(2));
+    });
+}
+
+#[test]
+fn handlers_that_call_other_keys_of_their_shard_do_not_block_its_handover() {
+    /// Calls the key in its argument, if there is one.
+    const RELAY: Method<Option<u32>, ()> = Method::new("relay");
+    fn neighbour(key: u32) -> u32 {
+        (key + 100..)
+            .find(|other| COUNTERS.shard_of(other).ok() == COUNTERS.shard_of(&key).ok())
+            .expect("a key")
+    }
+    async fn start(host: &Host) -> Channel {
+        let shards =
+            COUNTERS.host(async |shard| Ok(COUNTERS.client(shard.channel())), async |_, _| Ok(()));
+        let shards = shards.serve(RELAY, async |client: Arc<ShardClient<u32>>, _, _, next| {
+            sleep(ms(200)).await;
+            let Some(next) = next else { return Ok(()) };
+            client.call(&next, RELAY, &None).await.map_err(|error| error.to_string())
+        });
+        join(shards.add_to(builder(host).store_client())).await
+    }
+    simulate(async |net| {
+        let (_caller, client) = start_caller(&net).await;
+        let a = start(&net.host("A")).await;
+        let relay = async |key| loop {
+            let result =
+                client.call_with(&key, RELAY, &Some(neighbour(key)), within(secs(4))).await;
+            assert_eq!(result, Ok(()));
+        };
+        let change = async {
+            sleep(ms(1_100)).await;
+            let _b = start(&net.host("B")).await;
+            sleep(ms(5_100)).await;
+            assert_eq!(a.shutdown(secs(6)).await, Ok(()));
+            sleep(secs(5)).await;
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..10).map(relay)) => unreachable!(),
+            () = change => {}
+        }
+    });
 }
 
 fn cause(error: ConnectError) -> ShardError {

@@ -12,13 +12,14 @@ use super::client::{Callee, invoke, typed_outcome};
 use super::pool::{Claim, NoWorker};
 use super::pools::Pools;
 use super::queue::Deadline;
+use super::service::is_undecodable;
 use super::{CallError, CallOptions, Method, RoutedOptions, RpcError};
 use crate::codec::{self, Codec};
 use crate::types::error::refusal;
-use crate::{Address, Channel, SendError, coop};
+use crate::{Address, Channel, coop};
 
 /// How often a request of an idempotent method is repeated although it may have run. A request that crashes
-/// its worker thus cannot crash them all.
+/// its worker thus cannot crash them all. The same limit applies to one that workers cannot decode.
 const MAX_REPEATS: usize = 2;
 
 /// A call whose arguments are encoded.
@@ -140,12 +141,17 @@ impl Channel {
         if !shared.has_direct_routes {
             return Err(refusal(SendRefusal::NoService(routes::SERVICE)).into());
         }
-        let pool = Pools::pool(shared, job.method).ok_or(SendError::Closed)?;
+        let pool = Pools::pool(shared, job.method).ok_or(RpcError::Closed)?;
         let began = shared.clock.now();
-        let mut claim = Claim::new(Deadline { at: began + timeout, timeout }, job.limit);
+        let mut claim =
+            Claim::new(Deadline { at: began + timeout, timeout }, job.limit, job.args.len());
+        let mut decode_failures = 0;
         loop {
             let permit =
                 pool.acquire(&mut claim).await.map_err(|why| why.into_error(job.method))?;
+            if !self.is_open() {
+                return Err(RpcError::Closed);
+            }
             let worker = permit.worker();
             let callee = Callee::Worker { began, queueing: permit.queueing() };
             let invocation =
@@ -157,6 +163,12 @@ impl Channel {
             match status {
                 Status::Left if job.is_idempotent && lost.len() < MAX_REPEATS => {
                     lost.push(worker);
+                }
+                // During a rollout, one worker may not understand what the others do.
+                Status::Failed(ref failure)
+                    if is_undecodable(failure) && decode_failures < MAX_REPEATS =>
+                {
+                    decode_failures += 1;
                 }
                 Status::NoSuchMethod
                 | Status::Unreachable(Unreachable::NotMember)
@@ -183,7 +195,7 @@ impl NoWorker {
             Self::TimedOut { workers: 0 } => RpcError::NotServed { method },
             Self::TimedOut { workers } => RpcError::WorkersBusy { method, workers },
             Self::BacklogFull => RpcError::TooManyCalls { limit: MAX_CALLS as u64 },
-            Self::Closed => SendError::Closed.into(),
+            Self::Closed => RpcError::Closed,
         }
     }
 }

@@ -48,6 +48,7 @@
 
 mod adaptive_lifo;
 mod any;
+mod byte_window;
 mod client;
 mod dispatcher;
 mod executor;

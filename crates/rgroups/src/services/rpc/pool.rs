@@ -31,7 +31,8 @@ struct State {
     limit: usize,
     /// The index of the worker that wins the next tie.
     rotation: usize,
-    backlog: AdaptiveLifo<oneshot::Sender<Assignment>>,
+    /// The waiting calls, each with the size of its request.
+    backlog: AdaptiveLifo<(usize, oneshot::Sender<Assignment>)>,
     last_ticket: Ticket,
     has_ticker: bool,
     is_closed: bool,
@@ -42,6 +43,7 @@ struct State {
 struct Assignment {
     worker: Uuid,
     room: Room,
+    bytes: usize,
     at: Time,
 }
 
@@ -50,12 +52,14 @@ struct Assignment {
 pub(super) struct Claim {
     deadline: Deadline,
     limit: usize,
+    /// The size of the arguments.
+    bytes: usize,
     ticket: Option<Ticket>,
 }
 
 impl Claim {
-    pub(super) fn new(deadline: Deadline, limit: usize) -> Self {
-        Self { deadline, limit, ticket: None }
+    pub(super) fn new(deadline: Deadline, limit: usize, bytes: usize) -> Self {
+        Self { deadline, limit, bytes, ticket: None }
     }
 }
 
@@ -106,17 +110,19 @@ impl Permit<'_> {
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = self.pool.lock();
-        let Assignment { worker, room, at } = self.assignment;
+        let Assignment { worker, room, bytes, at } = self.assignment;
+        let now = self.pool.clock.now();
         if let Some(window) = state.workers.get_mut(&worker) {
             window.finish();
-            if let RequestEnd::Refused = self.end {
-                window.shrink(room, at, self.pool.clock.now());
+            window.bytes.finish(bytes);
+            match self.end {
+                RequestEnd::Refused => window.shrink(room, at, now),
+                RequestEnd::Finished => {
+                    window.bytes.adapt(bytes, now.since(at), self.deadline.timeout)
+                }
+                RequestEnd::Cancelled => {}
             }
         }
-        if state.backlog.is_empty() {
-            return;
-        }
-        let now = self.pool.clock.now();
         if let RequestEnd::Cancelled = self.end {
             state.backlog.note_later_cancellation(self.deadline, now);
         }
@@ -146,7 +152,7 @@ impl Drop for Waiter<'_> {
 
 impl State {
     /// Chooses the worker with the best room, and among those one with the fewest pending calls.
-    fn assign(&mut self, now: Time) -> Option<Assignment> {
+    fn choose(&mut self, now: Time) -> Option<(Uuid, Room)> {
         let count = self.workers.len();
         let has_backlog = !self.backlog.is_empty();
         let mut best = None;
@@ -161,18 +167,24 @@ impl State {
         }
         let (room, _, turn, worker) = best?;
         self.rotation = (self.rotation % count + turn + 1) % count;
-        self.workers.get_mut(&worker)?.start(room);
-        Some(Assignment { worker, room, at: now })
+        Some((worker, room))
+    }
+
+    fn assign(&mut self, (worker, room): (Uuid, Room), bytes: usize, now: Time) -> Assignment {
+        if let Some(window) = self.workers.get_mut(&worker) {
+            window.start(room);
+            window.bytes.start(bytes);
+        }
+        Assignment { worker, room, bytes, at: now }
     }
 
     fn assign_backlog(&mut self, now: Time) {
         while !self.backlog.is_empty()
-            && let Some(assignment) = self.assign(now)
+            && let Some(choice) = self.choose(now)
+            && let Some((_, (bytes, waiter))) = self.backlog.pop(now)
         {
-            if let Some((_, waiter)) = self.backlog.pop(now) {
-                // A waiter leaves the backlog before it drops its receiver.
-                let _ = waiter.send(assignment);
-            }
+            // A waiter leaves the backlog before it drops its receiver.
+            let _ = waiter.send(self.assign(choice, bytes, now));
         }
     }
 }
@@ -226,15 +238,16 @@ impl Pool {
             let is_retry = claim.ticket.is_some();
             let ticket = *claim.ticket.get_or_insert(state.last_ticket);
             if state.backlog.is_empty()
-                && let Some(assignment) = state.assign(now)
+                && let Some(choice) = state.choose(now)
             {
+                let assignment = state.assign(choice, claim.bytes, now);
                 return Ok(self.permit(assignment, claim.deadline));
             }
             if state.backlog.len() >= MAX_CALLS && !is_retry {
                 return Err(NoWorker::BacklogFull);
             }
             let (sender, assigned) = oneshot::channel();
-            state.backlog.push(ticket, Some(claim.deadline), sender);
+            state.backlog.push(ticket, Some(claim.deadline), (claim.bytes, sender));
             state.assign_backlog(now);
             (
                 Waiter { pool: self, ticket, deadline: claim.deadline, assigned },

@@ -1,5 +1,6 @@
 //! Options, responses and errors of an RPC.
 
+use super::service::UNDECODABLE;
 use crate::Diagnose;
 use crate::codec::printable;
 use crate::types::diagnose::readable_debug;
@@ -128,6 +129,10 @@ pub enum RpcError {
     /// when the channel closed: its targets may have executed it.
     #[error(transparent)]
     Send(#[from] SendError),
+    /// The channel was closed while a [routed call](RoutedOptions) had no request in flight. The request was
+    /// not executed.
+    #[error("RPC was not sent: the channel is closed")]
+    Closed,
     /// This member has too many pending RPCs. The request was not sent.
     #[error("RPC was not sent: too many pending RPCs (limit {limit})")]
     TooManyCalls {
@@ -266,7 +271,8 @@ impl RpcError {
             | Self::Decode { .. }
             | Self::NotAwaited(_)
             | Self::Rejected(_) => true,
-            Self::TooManyCalls { .. }
+            Self::Closed
+            | Self::TooManyCalls { .. }
             | Self::NoTargets { .. }
             | Self::NotServed { .. }
             | Self::WorkersBusy { .. }
@@ -286,6 +292,7 @@ impl Diagnose for RpcError {
     fn code(&self) -> &'static str {
         match self {
             RpcError::Send(e) => e.code(),
+            RpcError::Closed => "RG0411",
             RpcError::TooManyCalls { .. } => "RG0801",
             RpcError::Encode { .. } | RpcError::Decode { .. } => "RG0802",
             RpcError::Timeout { .. } => "RG0803",
@@ -419,7 +426,7 @@ pub(super) fn outcome<T>(
             return read(reply).map_err(|reason| RpcError::Decode { from, reason });
         }
         Status::Failed(Failure::Error { class, message }) => {
-            RpcError::Remote { from, class, message }
+            RpcError::Remote { from, class: class.filter(|class| class != UNDECODABLE), message }
         }
         Status::Failed(Failure::Typed(_)) => RpcError::Remote {
             from,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::method::Limits;
-use super::service::{Handler, Registry, error, reply_of};
+use super::service::{Handler, Registry, error, reply_of, undecodable};
 use super::{Caller, Method, MethodName};
 use crate::codec::{self, Codec};
 use crate::panic::CatchDrop;
@@ -41,8 +41,7 @@ impl ChannelBuilder {
         let handler = Handler::Bytes(Box::new(move |caller, args| {
             let started = codec::decode::<C, A>(&args).map(|args| handler(caller, args));
             Box::pin(async move {
-                let started = started
-                    .map_err(|why| error(format!("failed to decode the arguments: {why}")))?;
+                let started = started.map_err(|why| undecodable(&why))?;
                 let unencodable = |why| error(format!("failed to encode the result: {why}"));
                 match started.await {
                     Ok(value) => {

@@ -162,6 +162,18 @@ pub(super) fn error(message: String) -> Failure {
     Failure::Error { class: None, message }
 }
 
+/// The class of the error of a request whose handler has not started, because its arguments have another type.
+pub(super) const UNDECODABLE: &str = "rgroups.Undecodable";
+
+pub(super) fn undecodable(why: &str) -> Failure {
+    let message = format!("failed to decode the arguments: {why}");
+    Failure::Error { class: Some(UNDECODABLE.to_owned()), message }
+}
+
+pub(super) fn is_undecodable(failure: &Failure) -> bool {
+    matches!(failure, Failure::Error { class: Some(class), .. } if class == UNDECODABLE)
+}
+
 impl Handlers {
     fn find(&self, invocation: &Invocation) -> Option<&Arc<Dispatcher>> {
         match invocation {
