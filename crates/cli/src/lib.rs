@@ -46,6 +46,7 @@ mod serve;
 pub mod signals;
 mod state;
 mod status;
+mod status_page;
 #[cfg(feature = "store")]
 mod store;
 mod store_terms;
@@ -138,7 +139,10 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         | Command::Leader(_)
         | Command::LockSupervisor(_) => Err(not_built("store")),
         Command::State(a) => block_on(state::run(a, json)),
-        Command::Status(a) => block_on(status::run(a, json)),
+        Command::Status(a) => match a.http {
+            Some(address) => block_on(status_page::run(a, address, json)),
+            None => block_on(status::run(a, json)),
+        },
         Command::Evict(a) => block_on(evict::run(a, json)),
         Command::View(a) => block_on(view::run(a, json)),
         Command::Up(a) => block_on(up::parent::run(a, json)),

@@ -12,19 +12,13 @@ pub(crate) use snapshot::Snapshot;
 use crate::args::StatusArgs;
 use crate::failure::Failure;
 use crate::observe::{self, Line};
-use crate::signals::Signals;
-use crate::web;
 use std::cell::RefCell;
-use std::net::SocketAddr;
 
 /// Exit code when the snapshot lists a problem.
 const UNHEALTHY: u8 = 6;
 
 /// Runs the command.
 pub(crate) async fn run(a: &StatusArgs, json: bool) -> Result<u8, Failure> {
-    if let Some(address) = a.http {
-        return serve_page(a, address, json).await;
-    }
     let previous = RefCell::new(None);
     observe::run(&a.cluster, &a.observe, json, async |observer, timeout| {
         // Rates need two samples.
@@ -40,16 +34,4 @@ pub(crate) async fn run(a: &StatusArgs, json: bool) -> Result<u8, Failure> {
         Ok((vec![line], if snapshot.problems.is_empty() { 0 } else { UNHEALTHY }))
     })
     .await
-}
-
-/// Serves the cluster page until a signal arrives. A cluster that does not respond is shown as such.
-async fn serve_page(a: &StatusArgs, address: SocketAddr, json: bool) -> Result<u8, Failure> {
-    let mut signals = Signals::new()?;
-    let config = a.observe.connection.config()?;
-    // The page starts its own observer for its first client, which is too late to report a bad setting.
-    drop(observe::start(&a.cluster, config.clone())?);
-    let (listener, address) = web::bind(address).await?;
-    web::spawn(listener, &a.http_host, (&a.cluster, config), web::Extra::None);
-    web::print_page_url(address, json);
-    Ok(signals.next().await)
 }

@@ -1,5 +1,7 @@
 //! Calls to any member that serves a method.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use rgroups_core::SendRefusal;
 use rgroups_core::protocols::routes;
@@ -19,8 +21,10 @@ use crate::types::error::refusal;
 use crate::{Address, Channel, coop};
 
 /// How often a request of an idempotent method is repeated although it may have run. A request that crashes
-/// its worker thus cannot crash them all. The same limit applies to one that workers cannot decode.
+/// its worker thus cannot crash them all.
 const MAX_REPEATS: usize = 2;
+/// The number of workers that must fail to decode a request before it counts as invalid.
+const MAX_DECODE_FAILURES: usize = 3;
 
 /// A call whose arguments are encoded.
 struct Job<'a> {
@@ -145,7 +149,7 @@ impl Channel {
         let began = shared.clock.now();
         let mut claim =
             Claim::new(Deadline { at: began + timeout, timeout }, job.limit, job.args.len());
-        let mut decode_failures = 0;
+        let mut unable_to_decode = BTreeSet::new();
         loop {
             let permit =
                 pool.acquire(&mut claim).await.map_err(|why| why.into_error(job.method))?;
@@ -165,10 +169,12 @@ impl Channel {
                     lost.push(worker);
                 }
                 // During a rollout, one worker may not understand what the others do.
-                Status::Failed(ref failure)
-                    if is_undecodable(failure) && decode_failures < MAX_REPEATS =>
-                {
-                    decode_failures += 1;
+                Status::Failed(ref failure) if is_undecodable(failure) => {
+                    unable_to_decode.insert(worker);
+                    if unable_to_decode.len() >= MAX_DECODE_FAILURES.min(pool.worker_count()) {
+                        permit.finished();
+                        return Ok((worker, status));
+                    }
                 }
                 Status::NoSuchMethod
                 | Status::Unreachable(Unreachable::NotMember)

@@ -203,6 +203,10 @@ impl Pool {
         Permit { pool: self, assignment, deadline, end: RequestEnd::Cancelled }
     }
 
+    pub(super) fn worker_count(&self) -> usize {
+        self.lock().workers.len()
+    }
+
     pub(super) fn set_workers(&self, workers: &[Uuid]) {
         let mut state = self.lock();
         state.workers.retain(|worker, _| workers.contains(worker));
@@ -260,7 +264,7 @@ impl Pool {
         match self.clock.timeout_at(claim.deadline.at, &mut waiter.assigned).await {
             Some(Ok(assignment)) => Ok(self.permit(assignment, claim.deadline)),
             Some(Err(_)) => Err(NoWorker::Closed),
-            None => Err(NoWorker::TimedOut { workers: self.lock().workers.len() }),
+            None => Err(NoWorker::TimedOut { workers: self.worker_count() }),
         }
     }
 

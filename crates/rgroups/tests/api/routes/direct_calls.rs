@@ -171,12 +171,12 @@ fn assert_ordered_replies_are_bounded(config: Config, max_credits: u64) {
     const LEN: usize = 200_000;
     const NUMBERED: Method<usize, Bytes> = Method::new("numbered").limit(1);
     simulate(async |net| {
-        let config = config.with_total_order().unwrap();
+        let config = config.with_total_order().expect("valid");
         let builder = |name| net.host(name).builder_with(config.clone());
         let started = Arc::<Mutex<Vec<usize>>>::default();
         let log = Arc::clone(&started);
         let server = builder("server").serve(NUMBERED, move |_, number| {
-            log.lock().unwrap().push(number);
+            log.lock().expect("not poisoned").push(number);
             async {
                 sleep(ms(1)).await;
                 Ok(Bytes::from(vec![7; LEN]))
@@ -186,7 +186,7 @@ fn assert_ordered_replies_are_bounded(config: Config, max_credits: u64) {
         net.set_link_rate(Some(100_000_000));
         let calls = join_all((0..200).map(async |number| caller.call_all(NUMBERED, &number).await));
         let watch = async {
-            while started.lock().unwrap().len() < 200 {
+            while started.lock().expect("not poisoned").len() < 200 {
                 let unsent = routes_metric(&server, "unsent_reply_bytes").await;
                 assert!(unsent < 2 * max_credits, "{unsent} bytes of replies are held");
                 sleep(ms(50)).await;
@@ -194,10 +194,10 @@ fn assert_ordered_replies_are_bounded(config: Config, max_credits: u64) {
         };
         let (results, ()) = tokio::join!(calls, watch);
         for responses in results {
-            let (member, reply) = responses.unwrap().into_iter().next().unwrap();
-            assert_eq!((member, reply.unwrap().len()), (server.address(), LEN));
+            let (member, reply) = responses.expect("sent").into_iter().next().expect("a target");
+            assert_eq!((member, reply.expect("a reply").len()), (server.address(), LEN));
         }
-        assert_eq!(*started.lock().unwrap(), Vec::from_iter(0..200));
+        assert_eq!(*started.lock().expect("not poisoned"), Vec::from_iter(0..200));
     });
 }
 
