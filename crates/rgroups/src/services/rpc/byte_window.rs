@@ -39,12 +39,34 @@ impl ByteWindow {
 
     /// Records that a request of a call with this `timeout` has ended after `latency`.
     pub(super) fn adapt(&mut self, bytes: usize, latency: Duration, timeout: Duration) {
-        self.fastest = self.fastest.min(latency);
+        // At the smallest window there is no queue to speak of, so the jobs themselves take this long.
+        let is_unloaded = self.size == MIN_SIZE && self.pending <= MIN_SIZE;
+        self.fastest = if is_unloaded { latency } else { self.fastest.min(latency) };
         let delay = latency - self.fastest;
         if delay > timeout / 4 {
             self.size = self.size.min(self.pending).max(MIN_SIZE);
         } else if delay < timeout / 8 {
             self.size = MAX_SIZE.min(self.size + bytes);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_quick_call_does_not_throttle_slow_jobs_for_good() {
+        const BYTES: usize = 1_000_000;
+        let (mut window, timeout) = (ByteWindow::default(), Duration::from_secs(10));
+        window.adapt(BYTES, Duration::from_millis(1), timeout);
+        for _ in 0..100 {
+            while window.has_room() {
+                window.start(BYTES);
+            }
+            window.finish(BYTES);
+            window.adapt(BYTES, Duration::from_secs(3), timeout);
+        }
+        assert!(window.size >= INITIAL_SIZE, "{window:?}");
     }
 }
