@@ -2,12 +2,8 @@
 
 use super::snapshot::{Member, list};
 use rgroups::ObservedView;
-use rgroups::shards::ShardReport;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The number of sets in a snapshot.
-const MAX_SETS: usize = 64;
+use std::collections::BTreeSet;
 
 /// The shards with one name and one count.
 #[derive(Debug, Serialize)]
@@ -39,7 +35,20 @@ impl ShardSet {
     }
 }
 
+/// A build without the store cannot read the reports. They are still among the members' annotations.
+#[cfg(not(feature = "store"))]
+pub(super) fn build(_views: &[ObservedView], _members: &[Member]) -> Vec<ShardSet> {
+    Vec::new()
+}
+
+#[cfg(feature = "store")]
 pub(super) fn build(views: &[ObservedView], members: &[Member]) -> Vec<ShardSet> {
+    use rgroups::shards::ShardReport;
+    use std::collections::BTreeMap;
+
+    /// The number of sets in a snapshot.
+    const MAX_SETS: usize = 64;
+
     let mut sets = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         let Some(report) = views[member.group].report_of(member.id) else { continue };
