@@ -153,7 +153,7 @@ function drawTopics() {
 function drawShards() {
   const columns = [['Name'], ['Shards', 'number'], ['Without an owner', 'number'], ['Shards per host', 'wrap']];
   const row = set => {
-    const hosts = set.hosts.map(host => `${clip(snapshot.members[host.member].name)} (${host.shards})`);
+    const hosts = set.hosts.map(host => `${snapshot.members[host.member].name} (${host.shards})`);
     const unowned = set.unowned.length > 0 ? badge('no_response', String(set.unowned.length)) : '0';
     return [clip(set.name), String(set.count), unowned, hosts.join(', ') || '–'];
   };
