@@ -94,6 +94,7 @@ pub(super) async fn run<S, F: Future>(
     let slot = &hosted.slots[index as usize];
     let queued = QueuedRequest::new(slot, key);
     let is_nested = nested.is_some();
+    let has_waited_for_shard = !is_nested && is_arriving(&slot.lock());
     let admission = async {
         let turns =
             async { (queued.turn.lock().await, hosted.methods[method_index].acquire().await) };
@@ -107,7 +108,13 @@ pub(super) async fn run<S, F: Future>(
         if is_nested {
             return Err(Rejection::Overloaded);
         }
-        return Err(rejection(channel, &slot.lock(), Rejection::Overloaded));
+        // A request that has spent its time on a handover says nothing about the load, and is repeated.
+        let otherwise = if has_waited_for_shard {
+            Rejection::Unavailable("it has only just loaded the shard".to_owned())
+        } else {
+            Rejection::Overloaded
+        };
+        return Err(rejection(channel, &slot.lock(), otherwise));
     };
     let Some(running) = nested.or_else(|| RunningHandler::start(hosted, index, Slot::serving))
     else {

@@ -322,6 +322,22 @@ fn overloaded_key_works_at_its_capacity_and_delays_no_other() {
 }
 
 #[test]
+fn wait_for_the_shard_does_not_count_as_overload() {
+    simulate(async |net| {
+        let ((caller, client), database) = (start_caller(&net).await, Database::default());
+        let name = format!("rgroups.shards/counters/{}", COUNTERS.shard_of(&1).unwrap());
+        let previous_owner = caller.lock(&name).lock().await.unwrap();
+        database.start(&net.host("A")).await;
+        sleep(secs(1)).await;
+        let calls = begin(join_all((0..2).map(|_| client.call(&1, ADD, &1_000)))).await;
+        sleep(ms(4_500)).await;
+        drop(previous_owner);
+        let results = calls.await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+    });
+}
+
+#[test]
 fn limit_of_a_method_applies_to_all_keys() {
     simulate(async |net| {
         let ((_caller, client), database) = (start_caller(&net).await, Database::default());
