@@ -173,6 +173,8 @@ pub enum Mark {
     MissedOrderedSendReported,
     /// A send to a subset completes while a copy for a member that it no longer awaits is queued.
     SendCompletesWithQueuedCopy,
+    /// A send completes without a removed member, whose unicasts therefore remain unconfirmed.
+    RemovedMemberStaysUnconfirmed,
     /// A multicast that was sent in a merged view, before RSVP had that view, awaits the reunited
     /// members.
     SendAwaitsReunitedMembers,

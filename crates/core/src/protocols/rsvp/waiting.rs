@@ -121,7 +121,7 @@ impl PendingSync {
     }
 
     /// Enters the end of the wait in the ledger, and completes the incidents.
-    fn end_incidents(&mut self, end: SyncEnd, ledger: &mut Ledger) {
+    fn end_incidents(&mut self, end: SyncEnd, ledger: &mut Ledger, cx: &Cx<'_>) {
         if self.level == SyncLevel::OnReceive {
             return;
         }
@@ -129,7 +129,14 @@ impl PendingSync {
         if is_direct_subset && self.level == SyncLevel::OnDeliver {
             ledger.confirm_addressees(self.route, self.addressees.answered(), self.position);
         } else if end == SyncEnd::Complete && !is_direct_subset {
-            self.streams().for_each(|stream| ledger.confirm(stream, self.position, self.level));
+            // Flow control refuses the copy for a removed member before the ledger sees that view.
+            let is_removed = |stream: &Stream| stream.dest.is_some_and(|m| !cx.is_member(m));
+            cx.mark_if(Mark::RemovedMemberStaysUnconfirmed, || {
+                self.streams().any(|s| is_removed(&s))
+            });
+            for stream in self.streams().filter(|stream| !is_removed(stream)) {
+                ledger.confirm(stream, self.position, self.level);
+            }
         }
         let incidents =
             self.incidents_with(ledger, |incident| self.addressees.admits_late(incident));
@@ -375,7 +382,7 @@ impl Rsvp {
             end = SyncEnd::Complete;
         }
         self.counters.end(end);
-        sync.end_incidents(end, &mut self.ledger);
+        sync.end_incidents(end, &mut self.ledger, cx);
         let incidents = mem::take(&mut sync.incidents);
         let accounted = mem::take(&mut sync.accounted);
         let token = sync.token.take();
