@@ -249,6 +249,7 @@ pub(crate) mod fixtures {
                 merge_interval: Duration::from_secs(6),
                 merge_timeout: Duration::from_secs(5),
                 retransmission: Duration::from_secs(1),
+                backlog: Duration::ZERO,
                 max_multicast_hold: Duration::ZERO,
             }),
             ..Conditions::default()

@@ -163,6 +163,11 @@ fn false_alarm(
             .iter()
             .any(|f| f.incarnation == Some(incarnation) && is_event(f))
     };
+    let peer_began_previous_view_unsynchronized = || {
+        let mut same_subgroup =
+            members.iter().filter(|member| view.from_same_view(local_id, h.id(**member)));
+        same_subgroup.any(|member| not_synchronous_index(h, *member, previous.id).is_some())
+    };
     let timed_out = until >= since + MIN_REPORT_WAIT;
     let follows_merge = || views.iter().any(|(i, v)| *i <= period.span.start && v.is_merge());
     // Determine whether the event was raised before or after the view was installed. Within one
@@ -190,6 +195,10 @@ fn false_alarm(
         // A peer followed a different sequence of views, so it could not synchronize with this
         // member.
         Some(Exemption::ConcurrentViews)
+    } else if previous.is_merge() && view.is_merge() && peer_began_previous_view_unsynchronized() {
+        // That peer lacked the boundaries of the other subgroup, so its windows for them began elsewhere.
+        // The difference may consist of protocol messages, which the history does not show.
+        Some(Exemption::UnsynchronizedView)
     } else if flush_incomplete() {
         // The member had already reported that it may lack the last multicasts of a departed
         // member.

@@ -26,6 +26,9 @@ pub struct TimeBounds {
     pub merge_timeout: Duration,
     /// The retransmission interval of multicasts or of unicasts, whichever is longer.
     pub retransmission: Duration,
+    /// The time that a receiver's link needs for the payload that flow control lets all members have in
+    /// flight, or zero if the link has no rate.
+    pub backlog: Duration,
     /// The maximum time for which a synchronous view change holds back multicasts: three times
     /// `GMS.view_synchrony_timeout`, or zero without view synchrony.
     pub max_multicast_hold: Duration,
@@ -44,11 +47,12 @@ impl TimeBounds {
         self.merge_interval * 3 + self.merge_timeout + self.view_change()
     }
 
-    /// Returns the maximum time from the admission of a message to its delivery.
+    /// Returns the maximum time from the admission of a message to its delivery. It allows for ten
+    /// retransmissions or, if that takes longer, for the backlog with its headers and losses.
     #[must_use]
     pub fn delivery(&self, multicast: bool) -> Duration {
         let hold = if multicast { self.max_multicast_hold } else { Duration::ZERO };
-        self.retransmission * 10 + self.one_way_latency * 4 + hold
+        (self.retransmission * 10).max(self.backlog * 2) + self.one_way_latency * 4 + hold
     }
 
     /// Returns the maximum time from the start of a process to its first view, provided that a

@@ -228,7 +228,10 @@ fn bounds(c: &Configuration) -> TimeBounds {
     let turns = Duration::from_millis(1);
     let queueing =
         c.link.queue.zip(c.link.bandwidth).map_or(0.0, |(queue, rate)| queue as f64 / rate as f64);
+    let in_flight = c.run_spec.members as u64 * c.stack_params.max_credits;
+    let backlog = c.link.bandwidth.map_or(0.0, |rate| in_flight as f64 / rate as f64);
     TimeBounds {
+        backlog: Duration::from_secs_f64(backlog),
         one_way_latency: (c.link.delay + c.link.jitter) * reordering_factor
             + turns
             + Duration::from_secs_f64(queueing),
