@@ -9,13 +9,13 @@ use rgroups::{
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Loads the stack file, or else the transport's preset, and applies the user's overrides and key.
+/// Loads the stack file, or else the transport's preset or the default one, and applies the user's overrides and key.
 pub fn config(
-    transport: Transport,
+    transport: impl Into<Option<Transport>>,
     hosts: &[Endpoint],
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
-    let mut config = stack_config(transport, hosts, stack)?;
+    let mut config = stack_config(transport.into(), hosts, stack)?;
     if stack.insecure {
         config = config.insecure();
     }
@@ -25,7 +25,7 @@ pub fn config(
 }
 
 fn stack_config(
-    transport: Transport,
+    transport: Option<Transport>,
     hosts: &[Endpoint],
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
@@ -33,7 +33,7 @@ fn stack_config(
         if !hosts.is_empty() {
             return Err(Failure::usage("--discovery cannot be combined with --hosts"));
         }
-        if stack.has_explicit_transport && transport != Transport::Tcp {
+        if let Some(transport) = transport.filter(|t| *t != Transport::Tcp) {
             let message =
                 format!("--discovery selects the tcp transport, not {}", transport.name());
             return Err(Failure::usage(message).hint(
@@ -45,7 +45,7 @@ fn stack_config(
     }
     let loader = loader(stack)?;
     let Some(file) = &stack.config else {
-        if transport == Transport::Udp && !hosts.is_empty() {
+        if transport == Some(Transport::Udp) && !hosts.is_empty() {
             return Err(Failure::usage("--hosts does not apply to the udp transport")
                 .hint("use --transport tcp, or omit --hosts"));
         }
@@ -84,7 +84,7 @@ pub(crate) fn discovery_config(
 /// Like [`config`], for a `command` that starts its own members and so chooses their addresses.
 pub fn local_config(
     command: &str,
-    transport: Transport,
+    transport: impl Into<Option<Transport>>,
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
     if stack.discovery.is_some() {
@@ -118,7 +118,8 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
     Ok(loader)
 }
 
-fn preset(transport: Transport, hosts: &[Endpoint]) -> Config {
+fn preset(transport: Option<Transport>, hosts: &[Endpoint]) -> Config {
+    let Some(transport) = transport else { return Config::default() };
     match transport {
         Transport::Udp => Config::udp(),
         // Without `--hosts`, assume that all members are on this machine.

@@ -3,9 +3,12 @@
 use crate::args::NodeArgs;
 use crate::failure::Failure;
 use crate::{host_cluster, join, output, store, store_terms, web};
-use rgroups::{Channel, ChannelBuilder};
+use rgroups::{Channel, ChannelBuilder, NotReady};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const HEALTH_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Runs the command.
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
@@ -33,9 +36,23 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
         if a.http.http.is_some() || a.http_monitor.is_some() {
             monitor.get_or_init(|| ch.monitor());
         }
-        report(ch, json).await
+        tokio::select! {
+            result = report(ch, json) => result,
+            failure = unusable_address(ch) => Err(failure),
+        }
     })
     .await
+}
+
+/// Resolves once the bind address is unusable. The node then exits, so that a supervisor without a
+/// liveness probe restarts it too.
+async fn unusable_address(ch: &Channel) -> Failure {
+    let monitor = ch.monitor();
+    while !monitor.health().await.not_ready().contains(&NotReady::AddressUnusable) {
+        tokio::time::sleep(HEALTH_INTERVAL).await;
+    }
+    Failure::run("the node stopped: other members cannot reach its bind address (RG0219)")
+        .hint("start it again, so that it chooses another address")
 }
 
 /// Applies the options of the store.

@@ -9,7 +9,7 @@ use std::io::BufRead;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).unwrap_or_else(|| "anonymous".into());
-    let builder = Channel::builder(Config::udp()).name(name).discard_own_messages(true);
+    let builder = Channel::builder(Config::default()).name(name).discard_own_messages(true);
     let (ch, mut events) = block_on(builder.connect("chat"))?;
 
     let reader = ch.clone();

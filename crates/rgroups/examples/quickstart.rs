@@ -10,7 +10,7 @@ use std::error::Error;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let builder = Channel::builder(Config::udp()); // discovers members by IP multicast
+    let builder = Channel::builder(Config::default()); // discovers members by IP multicast
     let (channel, copies) = join_and_greet(builder).await?;
     println!("copies that have printed the greeting: {copies}");
 

@@ -148,6 +148,11 @@ impl Topology {
         self.hosts[host - 1].add_rule("filter", "input", 0, &rule);
     }
 
+    /// Runs an nftables command on `host`.
+    pub fn nft(&self, host: usize, words: &str) {
+        self.hosts[host - 1].exec(&format!("nft -- {words}"));
+    }
+
     /// Returns the local and remote port of a host's established TCP connections to host `peer`.
     pub fn connections(&self, host: usize, peer: usize) -> Vec<(u16, u16)> {
         let text =

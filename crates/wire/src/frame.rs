@@ -90,7 +90,9 @@ impl Frame {
             let messages = decode_messages(n, dest.as_ref(), src.as_ref(), omitted, r)?;
             FrameBody::List { dest, src, cluster, messages }
         };
-        r.finish("packet")?;
+        if !is_padding(&r.input()[r.input().len() - r.remaining()..]) {
+            r.finish("packet")?;
+        }
         Ok(Frame { version, multicast: flags & MULTICAST != 0, body })
     }
 
@@ -112,6 +114,8 @@ impl Frame {
 /// | 1 | flags: 1 list, 2 multicast |
 /// | single | i16 type id, message |
 /// | list | addr dest, addr src, astr cluster, i32 count; each i16 type id, message |
+///
+/// A decoder also accepts any number of trailing zero bytes, as padding.
 impl Encode for Frame {
     fn encode(&self, w: &mut impl Writer) {
         match &self.body {
@@ -132,6 +136,12 @@ impl Encode for Frame {
             }
         }
     }
+}
+
+/// Returns whether the bytes that follow the last message of a packet are padding.
+pub(crate) fn is_padding(rest: &[u8]) -> bool {
+    // Unlike `all`, this has no branch per byte, so the compiler vectorizes it.
+    rest.iter().fold(0, |bits, byte| bits | byte) == 0
 }
 
 fn encode_start(version: Version, multicast: bool, list: bool, w: &mut impl Writer) {

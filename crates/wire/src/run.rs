@@ -3,10 +3,10 @@
 //! A busy sender fills its packets with messages that share all fields but seqno and payload, and
 //! building and parsing each one separately dominates the per-message cost. The encoding is
 //! identical to that of an ordinary [`Frame`](crate::Frame): a list, or a single message for a run
-//! of one. A packet is a run only if it has exactly this form.
+//! of one. A packet is a run only if it has exactly this form, followed by any number of zero bytes.
 
 use crate::address_codec::{NULL, UUID};
-use crate::frame::{LIST, MULTICAST};
+use crate::frame::{LIST, MULTICAST, is_padding};
 use crate::header::{NakAckHeader, UnicastHeader, class};
 use crate::message_codec::{DEST, SRC};
 use crate::primitive::WriteExt;
@@ -230,7 +230,7 @@ impl RunStart {
             }
             m = m.strip_prefix(&LISTED)?;
         };
-        m.is_empty().then_some(())?;
+        is_padding(m).then_some(())?;
         let cluster = packet.slice_ref(cluster);
         Some((RunStart { src, cluster, prot, first, wrapped, dest }, payloads))
     }

@@ -11,11 +11,12 @@ use std::time::Duration;
 /// Options for reaching a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConnectionArgs {
-    /// Transport preset: udp (IP multicast), or tcp, which --hosts implies.
-    #[arg(long, value_enum, default_value_t = Transport::Udp, env = "RGROUPS_TRANSPORT")]
+    /// Transport preset: udp (JGroups' udp.xml), or tcp, which --hosts implies. Default: TCP, with
+    /// discovery by IP multicast.
+    #[arg(long, value_enum, env = "RGROUPS_TRANSPORT")]
     #[arg(default_value_if("hosts", ArgPredicate::IsPresent, "tcp"))]
     #[arg(value_name = "NAME", hide_possible_values = true, help_heading = CONNECTION)]
-    transport: Transport,
+    transport: Option<Transport>,
     /// Comma-separated addresses for discovery over TCP, such as node1:7800 or 192.0.2.7[7800]
     /// (default with --transport tcp: 127.0.0.1:7800).
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]

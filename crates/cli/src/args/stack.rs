@@ -2,11 +2,9 @@
 
 use super::help::{self, CONNECTION};
 use super::{Cli, Command, LockAction, StateAction, StoreAction};
-use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Subcommand, ValueEnum};
 use rgroups::Endpoint;
 use std::ffi::OsStr;
-use std::iter::successors;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
@@ -44,9 +42,6 @@ pub struct StackArgs {
     #[arg(long, global = true)]
     #[arg(help_heading = CONNECTION)]
     pub insecure: bool,
-    /// Whether `--transport` or its environment variable is set.
-    #[arg(skip)]
-    pub(crate) has_explicit_transport: bool,
 }
 
 impl StackArgs {
@@ -107,11 +102,6 @@ impl Cli {
             .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
         let stack = &mut cli.global.stack;
         *stack = stack.normalized();
-        let mut commands = successors(Some(&matches), |m| m.subcommand().map(|(_, inner)| inner));
-        stack.has_explicit_transport = commands.any(|m| {
-            m.ids().any(|id| id == "transport")
-                && m.value_source("transport") != Some(ValueSource::DefaultValue)
-        });
         cli.propagate_globals()
     }
 

@@ -11,9 +11,9 @@ pub(crate) struct UpArgs {
     /// Number of members, named A, B, C …
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(crate::up::MAX_MEMBERS)))]
     pub(crate) nodes: u8,
-    /// Transport preset.
-    #[arg(long, value_enum, default_value_t = Transport::Udp, help_heading = CONNECTION)]
-    pub(crate) transport: Transport,
+    /// Transport preset (default: TCP, with discovery by IP multicast).
+    #[arg(long, value_enum, help_heading = CONNECTION)]
+    pub(crate) transport: Option<Transport>,
     /// Cluster name.
     #[arg(long, default_value = "demo")]
     pub(crate) cluster: String,
@@ -99,7 +99,7 @@ pub(crate) struct UpMemberArgs {
     #[arg(long)]
     pub(crate) cluster: String,
     #[arg(long, value_enum)]
-    pub(crate) transport: Transport,
+    pub(crate) transport: Option<Transport>,
     #[arg(long, value_delimiter = ',')]
     pub(crate) hosts: Vec<Endpoint>,
     #[arg(long, value_parser = duration)]

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSpec {
     pub(crate) cluster: String,
-    pub(crate) transport: Transport,
+    pub(crate) transport: Option<Transport>,
     pub(crate) hosts: Vec<Endpoint>,
     pub(crate) stack: StackArgs,
     /// The interval between each member's multicasts; zero disables sending.
@@ -45,8 +45,10 @@ impl MemberHandle {
         reports: mpsc::Sender<(String, Report)>,
     ) -> Result<MemberHandle, Failure> {
         match spec.transport {
-            Transport::Udp | Transport::Tcp => Self::spawn_process(name, spec, reports),
-            Transport::Inproc => Self::spawn_task(name, spec, reports),
+            None | Some(Transport::Udp | Transport::Tcp) => {
+                Self::spawn_process(name, spec, reports)
+            }
+            Some(Transport::Inproc) => Self::spawn_task(name, spec, reports),
         }
     }
 
@@ -60,12 +62,14 @@ impl MemberHandle {
         let mut command = Command::new(program);
         command
             .args(["up-member", "--name", name, "--cluster", &spec.cluster])
-            .args(["--transport", spec.transport.name()])
             .args(["--every", &format!("{}ms", spec.every.as_millis())])
             .args(["--voters", &spec.voters.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
+        if let Some(transport) = spec.transport {
+            command.args(["--transport", transport.name()]);
+        }
         if !spec.hosts.is_empty() {
             let list: Vec<String> = spec.hosts.iter().map(ToString::to_string).collect();
             command.args(["--hosts", &list.join(",")]);

@@ -2,6 +2,7 @@
 
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
+use super::padding::Padding;
 use super::{DatagramDest, RawOp};
 use crate::stack::net::{NetEvent, Route, without_scope};
 use crate::types::foreign_traffic::is_version_probe;
@@ -14,6 +15,9 @@ use core::net::SocketAddr;
 /// The largest payload of a UDP datagram over IPv4, in bytes.
 pub(super) const MAX_DATAGRAM: usize = 65_507;
 
+/// The maximum number of messages up to which received runs are joined.
+const MAX_JOINED_MESSAGES: usize = 256;
+
 /// Converts between packets and datagrams.
 #[derive(Debug)]
 pub(super) struct Datagrams {
@@ -22,19 +26,20 @@ pub(super) struct Datagrams {
     /// The maximum datagram size, in bytes.
     max: usize,
     buffer: FrameBuffer,
+    padding: Padding,
 }
 
 impl Datagrams {
     /// `local_addr` is the source address of this member's datagrams, and `max` the maximum datagram size
     /// in bytes.
     pub(super) fn new(local_addr: SocketAddr, max: usize, wire: Context) -> Self {
-        Self { local_addr, max, buffer: FrameBuffer::new(wire) }
+        Self { local_addr, max, buffer: FrameBuffer::new(wire), padding: Padding::default() }
     }
 
     /// Sends a packet. An oversized packet indicates a bug in the layers above; it is dropped,
     /// counted and traced.
     pub(super) fn send(&mut self, now: Time, packet: Packet<'_>, out: &mut Out) {
-        let bytes = self.buffer.datagram(packet);
+        let bytes = self.buffer.datagram(packet, &mut self.padding);
         if bytes.len() > self.max {
             out.counters.oversized += 1;
             return out.unsent(now, None, DropReason::OverLimit);
@@ -72,6 +77,26 @@ impl Datagrams {
     }
 }
 
+/// Moves the messages of `next` to the end of `run`, if both are runs and `next` continues `run`. Returns
+/// whether it did.
+pub(super) fn join_runs(run: &mut NetEvent, next: &mut NetEvent) -> bool {
+    let NetEvent::Run { start, payloads, from, packets } = run else { return false };
+    let NetEvent::Run { start: next_start, payloads: more, from: next_from, .. } = next else {
+        return false;
+    };
+    let continues = from == next_from
+        && next_start.first == start.first.wrapping_add(payloads.len() as i64)
+        && (start.src, start.prot, start.dest)
+            == (next_start.src, next_start.prot, next_start.dest)
+        && (start.wrapped, &start.cluster) == (next_start.wrapped, &next_start.cluster)
+        && payloads.len() + more.len() <= MAX_JOINED_MESSAGES;
+    if continues {
+        payloads.append(more);
+        *packets += 1;
+    }
+    continues
+}
+
 /// Encodes a request for the discovery address (JGroups `MPING`).
 #[cold]
 pub(super) fn encode_discovery(request: &Message) -> Bytes {
@@ -98,7 +123,7 @@ pub(super) fn decode(
     from: Option<SocketAddr>,
 ) -> NetEvent {
     if let Some((start, payloads)) = RunStart::decode(wire, &bytes) {
-        return NetEvent::Run { start, payloads, from };
+        return NetEvent::Run { start, payloads, from, packets: 1 };
     }
     match Frame::decode_for(wire, cluster, bytes) {
         Ok(frame) => NetEvent::Frame { frame, from },

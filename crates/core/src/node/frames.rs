@@ -1,6 +1,7 @@
 //! Encodes outgoing packets into a reusable buffer.
 
 use super::TrafficClass;
+use super::padding::Padding;
 use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;
 use crate::wire::{Address, Context, FrameWriter};
@@ -34,6 +35,13 @@ impl<'a> Packet<'a> {
         match self {
             Packet::Frame(f) => &f.route,
             Packet::Run(r) => &r.route,
+        }
+    }
+
+    fn padding_limit(self) -> Option<usize> {
+        match self {
+            Packet::Frame(f) => f.padding_limit,
+            Packet::Run(r) => r.padding_limit,
         }
     }
 
@@ -85,9 +93,12 @@ impl FrameBuffer {
     }
 
     /// Encodes a packet for a datagram.
-    pub(super) fn datagram(&mut self, packet: Packet<'_>) -> Bytes {
+    pub(super) fn datagram(&mut self, packet: Packet<'_>, padding: &mut Padding) -> Bytes {
         self.reserve_for(packet);
         self.encode(packet);
+        if let Some(limit) = packet.padding_limit() {
+            self.chunk.resize(padding.padded_length(self.chunk.len(), limit), 0);
+        }
         self.chunk.split().freeze()
     }
 
@@ -102,7 +113,7 @@ impl FrameBuffer {
     }
 
     fn reserve_for(&mut self, packet: Packet<'_>) {
-        let estimate = packet.estimate();
+        let estimate = packet.estimate().max(packet.padding_limit().unwrap_or(0));
         if self.chunk.capacity() < estimate {
             self.chunk.reserve(estimate.max(CHUNK_SIZE));
         }

@@ -51,6 +51,8 @@ pub(super) struct Links {
     unidentified: VecMap<ConnId, Unidentified>,
     /// Incoming connections that are not known to belong to a member of the view.
     non_members: VecMap<ConnId, NonMember>,
+    /// Outgoing connections that are open, but on which the driver has not written anything yet.
+    handshakes: VecMap<ConnId, SocketAddr>,
     /// At most one timer per connection, keyed by its id.
     timers: Timers,
     /// The id of the next outgoing connection.
@@ -83,6 +85,7 @@ impl Links {
             conns: VecMap::new(),
             unidentified: VecMap::new(),
             non_members: VecMap::new(),
+            handshakes: VecMap::new(),
             timers: Timers::default(),
             next_conn: first,
             accepted_count: 0,
@@ -138,6 +141,11 @@ impl Links {
             Some(State::Active { link, .. }) => link.in_flight,
             _ => 0,
         }
+    }
+
+    /// Returns the peers with which the driver is in a TLS handshake that this member has begun.
+    pub(super) fn handshakes(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.handshakes.values().copied()
     }
 
     /// Returns the peers that have a connection.
@@ -236,6 +244,9 @@ impl Links {
         match ev {
             RawEvent::Received { conn, bytes } => self.on_received(now, conn, bytes, out, sink),
             RawEvent::Written { conn, bytes } => {
+                if !self.handshakes.is_empty() {
+                    self.handshakes.remove(&conn);
+                }
                 if let Some(link) = self.link_mut(conn) {
                     link.in_flight = link.in_flight.saturating_sub(bytes);
                 }
@@ -295,6 +306,7 @@ impl Links {
             return;
         }
         link.phase = Phase::Unconfirmed;
+        self.handshakes.insert(conn, peer);
         let rejected = if reads_loser { None } else { standby.take() };
         self.arm(conn, now + LinkConfig::REJECTION_WINDOW);
         if let Some(standby) = rejected {
@@ -735,6 +747,7 @@ impl Links {
     /// Removes a connection's id and timer. Returns its peer.
     fn remove_conn(&mut self, conn: ConnId) -> Option<SocketAddr> {
         self.disarm(conn);
+        self.handshakes.remove(&conn);
         self.conns.remove(&conn)
     }
 }

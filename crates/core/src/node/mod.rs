@@ -16,6 +16,7 @@ mod links;
 mod mesh;
 mod non_members;
 mod out;
+mod padding;
 mod peer;
 pub mod raw;
 mod send_windows;
@@ -149,6 +150,54 @@ impl Node {
         self.stack.submit_batch(now, batch);
     }
 
+    /// Processes the events of one read of the driver's sockets, in order.
+    ///
+    /// Consecutive datagrams that continue one [message run](crate::MessageRun) pass the stack
+    /// together. `delay` is the time for which the oldest datagram has waited in its socket, or zero if
+    /// that is unknown.
+    pub fn receive_all(
+        &mut self,
+        now: Time,
+        events: impl IntoIterator<Item = RawEvent>,
+        delay: crate::Duration,
+    ) {
+        self.stack.inner.input_delay = delay;
+        let mut events = events.into_iter().peekable();
+        let mut run: Option<NetEvent> = None;
+        while let Some(event) = events.next() {
+            let is_alone = run.is_none() && events.peek().is_none();
+            match (event, &self.io) {
+                (RawEvent::Datagram { from, bytes }, TransportIo::Datagrams(io))
+                    if !is_alone && !self.finished =>
+                {
+                    let Some(mut next) = io.receive(&self.stack.group().cluster, from, bytes)
+                    else {
+                        continue;
+                    };
+                    if run.as_mut().is_some_and(|run| datagrams::join_runs(run, &mut next)) {
+                        continue;
+                    }
+                    if let Some(complete) = run.take() {
+                        self.stack.receive(now, complete);
+                    }
+                    match next {
+                        NetEvent::Run { .. } => run = Some(next),
+                        _ => self.stack.receive(now, next),
+                    }
+                }
+                (event, _) => {
+                    if let Some(complete) = run.take() {
+                        self.stack.receive(now, complete);
+                    }
+                    self.receive(now, event);
+                }
+            }
+        }
+        if let Some(complete) = run {
+            self.stack.receive(now, complete);
+        }
+    }
+
     /// Processes an event from the driver's sockets.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
         let Node { stack, io, streams, bare, out, finished, .. } = self;
@@ -245,6 +294,11 @@ impl Node {
                     self.stack.receive(now, ev);
                 }
             }
+        }
+        if let TransportIo::Mesh(mesh) = &self.io {
+            let handshakes = &mut self.stack.inner.handshakes;
+            handshakes.clear();
+            handshakes.extend(mesh.links.handshakes());
         }
         if !self.stack.inner.unwritten.is_empty() {
             self.measure_unwritten();

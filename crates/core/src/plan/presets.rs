@@ -56,12 +56,13 @@ impl StackPlan {
         Preset::TCP_NEW.tcp_plan(initial_hosts)
     }
 
-    /// Like [`StackPlan::tcp`], but discovers members by multicast (MPING).
+    /// Like [`StackPlan::tcp`], but discovers members by multicast (MPING). It needs no list of ports, so it
+    /// uses all 100 that precede those of FD_SOCK2.
     #[must_use]
     pub fn tcp_mping() -> Self {
         let join_wait = Preset::TCP.join_timeout;
         let discovery = MpingConfig { join_wait, ..MpingConfig::default() };
-        Preset::TCP.plan_with(TcpConfig::default(), discovery)
+        Preset::TCP.plan_with(TcpConfig { port_range: 99, ..TcpConfig::default() }, discovery)
     }
 
     /// Returns the stack for members in one process. It is like [`StackPlan::udp`], but uses an

@@ -580,4 +580,14 @@ pub enum NetworkNotice {
         /// The member whose removal was requested: `member` or this member.
         removed: Uuid,
     },
+    /// This member is excluded, and stays out of the group because it cannot reach one of its members.
+    StayingOut {
+        /// The unreachable member.
+        member: Uuid,
+    },
+    /// The link for which this member stayed out works again, or its other end has left the group.
+    Returning {
+        /// The member at the other end.
+        member: Uuid,
+    },
 }

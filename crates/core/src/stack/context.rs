@@ -61,6 +61,18 @@ impl Cx<'_> {
         self.inner.group.is_member(m)
     }
 
+    /// Returns the peers that have accepted a connection of the transport on which nothing could be
+    /// written yet, because its TLS handshake is in progress.
+    pub(crate) fn handshakes(&self) -> &[SocketAddr] {
+        &self.inner.handshakes
+    }
+
+    /// Returns how long the oldest datagram of this turn has waited in its socket, or zero if the driver
+    /// does not know.
+    pub(crate) fn input_delay(&self) -> crate::Duration {
+        self.inner.input_delay
+    }
+
     /// Returns the transport address of `member`, if it is known.
     pub fn address_of(&self, member: Uuid) -> Option<SocketAddr> {
         self.inner.group.addresses.physical(member)

@@ -19,6 +19,8 @@ pub enum Mark {
     ViewEndsBackoff,
     /// A multicast goes once to an address that two members of the view share.
     MulticastToSharedAddress,
+    /// Likewise, for the unicast copies that replace IP multicast.
+    UnicastCopyToSharedAddress,
     /// Without congestion control, a flush message closes the open bundle of multicasts.
     FlushFollowsBundledMulticasts,
     /// A flush message waits behind the multicasts that congestion control has queued.

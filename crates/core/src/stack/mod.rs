@@ -137,6 +137,10 @@ pub(crate) struct Inner {
     /// The unwritten bytes of the TCP connections to the members that a layer [watches](Cx::watch_unsent).
     /// The node updates them in each turn.
     pub(crate) unwritten: crate::VecMap<Uuid, u64>,
+    /// See [`Cx::handshakes`]. The node updates them in each turn.
+    pub(crate) handshakes: Vec<core::net::SocketAddr>,
+    /// See [`Cx::input_delay`].
+    pub(crate) input_delay: crate::Duration,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -161,6 +165,9 @@ impl Stack {
             let Spec { name, id, interests, provides, .. } = layer.spec();
             let mut header_ids = id.map(ProtIdSet::of).unwrap_or_default();
             header_ids.add(interests.up_with.map(ProtIdSet::of).unwrap_or_default());
+            if provides.contains(&Facility::Discovery) {
+                header_ids.add(ProtIdSet::of(crate::wire::ProtId::PING));
+            }
             info.push(LayerInfo { name, id, interests, header_ids });
             for facility in provides {
                 match facility {
@@ -205,6 +212,8 @@ impl Stack {
                 tokens_resolved: 0,
                 grants_received: 0,
                 unwritten: crate::VecMap::new(),
+                handshakes: Vec::new(),
+                input_delay: crate::Duration::ZERO,
                 mutant: None,
             },
             started: false,

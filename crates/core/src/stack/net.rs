@@ -56,6 +56,8 @@ pub struct OutFrame {
     pub cluster: Bytes,
     /// The messages. A single message is encoded on its own rather than as a list.
     pub messages: Vec<Message>,
+    /// If set, the datagram is part of a burst, and may be padded up to this many bytes.
+    pub padding_limit: Option<usize>,
 }
 
 /// A packet to send that holds a run of multicasts.
@@ -67,6 +69,8 @@ pub struct OutRun {
     pub start: wire::RunStart,
     /// The payloads.
     pub payloads: Payloads,
+    /// See [`OutFrame::padding_limit`].
+    pub padding_limit: Option<usize>,
 }
 
 /// The network destination of a packet.
@@ -94,7 +98,7 @@ pub enum NetEvent {
         /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
     },
-    /// A packet arrived that holds a run of multicasts.
+    /// Consecutive packets arrived that hold one message run.
     Run {
         /// The fields that all its messages share.
         start: wire::RunStart,
@@ -102,6 +106,8 @@ pub enum NetEvent {
         payloads: Payloads,
         /// The source address, if the transport knows it.
         from: Option<SocketAddr>,
+        /// The number of packets.
+        packets: u32,
     },
     /// A packet arrived that contains a [foreign](wire::foreign) class.
     Foreign {

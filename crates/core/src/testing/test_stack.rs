@@ -51,6 +51,7 @@ impl Protocol for StubTransport {
         }
         if !to_self {
             cx.net(NetOp::Frame(OutFrame {
+                padding_limit: None,
                 route: Route::Multicast,
                 dest: m.dest.clone(),
                 src: local,

@@ -27,6 +27,8 @@ impl ProtIdSet {
         for (id, header) in m.headers.iter() {
             match header {
                 Header::Envelope(extension) => self.add_owner_of(extension),
+                // Every discovery layer registers the id of PING.
+                Header::Ping(_) => self.0 |= Self::of(id).0 | Self::of(ProtId::PING).0,
                 _ => self.add(Self::of(id)),
             }
         }

@@ -43,6 +43,9 @@ pub struct Group {
     /// Whether this member ignores the discovery and join requests of joiners. Written by the
     /// admission layer.
     pub is_joining_suspended: bool,
+    /// Whether this member is excluded, and cannot reach a member of the group that has excluded it.
+    /// Written by VERIFY_SUSPECT2.
+    pub has_failed_link: bool,
     /// The wire format that this member uses.
     pub wire: crate::wire::Context,
     /// The application's decoders of Java classes.
@@ -94,6 +97,7 @@ impl Group {
             uses_routes: false,
             is_merging_suspended: false,
             is_joining_suspended: false,
+            has_failed_link: false,
             wire: crate::wire::Context::default(),
             decoders: &[],
             has_untrusted_sockets: false,
@@ -134,6 +138,18 @@ impl Group {
         self.members().first().copied()
     }
 
+    /// Returns whether this member neither reveals its view to other groups nor compares it with theirs.
+    #[must_use]
+    pub fn avoids_merges(&self) -> bool {
+        self.is_merging_suspended || self.has_failed_link
+    }
+
+    /// Returns whether this member ignores the discovery and join requests of joiners.
+    #[must_use]
+    pub fn avoids_joiners(&self) -> bool {
+        self.is_joining_suspended || self.has_failed_link
+    }
+
     /// Returns whether this member is the coordinator of its installed view.
     #[must_use]
     pub fn is_coordinator(&self) -> bool {
@@ -162,6 +178,7 @@ impl Group {
             GroupChange::UsesRoutes => self.uses_routes = true,
             GroupChange::SuspendMerging(suspends) => self.is_merging_suspended = suspends,
             GroupChange::SuspendJoining(suspends) => self.is_joining_suspended = suspends,
+            GroupChange::FailedLink(has_failed) => self.has_failed_link = has_failed,
             GroupChange::CallsPending(p) => self.calls_pending = p,
         }
     }
@@ -193,6 +210,8 @@ pub enum GroupChange {
     SuspendMerging(bool),
     /// From the admission layer: sets [`Group::is_joining_suspended`].
     SuspendJoining(bool),
+    /// From VERIFY_SUSPECT2: sets [`Group::has_failed_link`].
+    FailedLink(bool),
     /// From the transport: sets [`Group::packet_payload`].
     PacketPayload(usize),
 }

@@ -205,6 +205,9 @@ pub(crate) struct ScenarioOptions {
     /// Pass all connections through proxies, and restart them.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) proxies: Option<bool>,
+    /// Interrupt IP multicast on UDP; on TCP, give a path a small MTU or slow down handshakes.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) path_faults: Option<bool>,
     /// Use links with an MTU of 1,500 bytes, a limited rate and a finite queue.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) ethernet: Option<bool>,

@@ -96,6 +96,7 @@ fn generator(scenario_options: &ScenarioOptions) -> Result<Generator, Failure> {
         (Feature::FewSeeds, scenario_options.few_seeds),
         (Feature::SparseMonitoring, scenario_options.sparse),
         (Feature::Proxies, scenario_options.proxies),
+        (Feature::PathFaults, scenario_options.path_faults),
         (Feature::Topics, scenario_options.topics),
         (Feature::Ethernet, scenario_options.ethernet),
         (Feature::ClusterKey, scenario_options.keyed),

@@ -102,7 +102,7 @@ fn router(channel: Channel) -> Router {
 async fn main() -> Result<()> {
     let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let listener = tokio::net::TcpListener::bind(setting("ROOMS_HTTP", "127.0.0.1:8081")).await?;
-    let channel = Channel::builder(Config::udp())
+    let channel = Channel::builder(Config::default())
         .seeds(setting("ROOMS_SEEDS", "127.0.0.1:7800").split(','))
         .bind_port(setting("ROOMS_PORT", "7800").parse()?)
         .voters(setting("ROOMS_VOTERS", "3").parse()?)

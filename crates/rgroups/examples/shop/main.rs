@@ -156,7 +156,7 @@ async fn main() -> Result<()> {
     let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let listener = tokio::net::TcpListener::bind(setting("SHOP_HTTP", "127.0.0.1:8081")).await?;
     let http = listener.local_addr()?.to_string();
-    let mut builder = Channel::builder(Config::udp())
+    let mut builder = Channel::builder(Config::default())
         .seeds(setting("SHOP_SEEDS", "127.0.0.1:7800").split(','))
         .bind_port(setting("SHOP_PORT", "7800").parse()?)
         .voters(setting("SHOP_VOTERS", "3").parse()?)

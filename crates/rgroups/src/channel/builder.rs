@@ -7,6 +7,7 @@ use crate::channel::events::Events;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
+use crate::driver::address_check::AddressCheck;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
@@ -119,6 +120,8 @@ struct Prepared {
     simulation: Option<(Arc<dyn SimulatedHost>, Arc<dyn SimulatedPort>)>,
     extensions: Vec<Arc<dyn Extension>>,
     join_hooks: JoinHooks,
+    /// The listener of a TCP transport that is not on loopback.
+    listener: Option<std::net::SocketAddr>,
 }
 
 impl Prepared {
@@ -136,6 +139,9 @@ impl Prepared {
 
     /// Starts the member, and waits for its first view and for its services.
     async fn join(mut self) -> Result<Channel, ConnectError> {
+        if let Some(listener) = self.listener {
+            super::proxy::await_proxy(listener, &self.owner.shared).await;
+        }
         let extensions = std::mem::take(&mut self.extensions);
         let join_hooks = std::mem::take(&mut self.join_hooks);
         for extension in &extensions {
@@ -651,7 +657,13 @@ impl ChannelBuilder {
             .map_err(|e| ConnectError::system("start the discovery thread", &e))?;
         let budget = Budget::new(self.memory_budget);
         let shared_with = Arc::clone(&shared);
-        let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
+        let bound = net.local_addr();
+        let mut member =
+            Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
+        let has_listener = choice.is_some() && self.config.transport() == Some("TCP");
+        if let Some(choice) = choice {
+            member.check_address(AddressCheck::new(self.config.clone(), choice, bound));
+        }
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.commands.push(Request::Command(Command::Connect { cluster }));
         let owner = Arc::new(Owner { shared });
@@ -666,6 +678,7 @@ impl ChannelBuilder {
             simulation,
             extensions: self.extensions,
             join_hooks: self.join_hooks,
+            listener: (has_listener && is_exposed).then_some(bound),
         })
     }
 }

@@ -9,6 +9,7 @@ mod evict;
 #[cfg(feature = "unstable")]
 mod inspect;
 mod join_hooks;
+mod proxy;
 mod pump;
 mod send;
 mod settings;

@@ -100,13 +100,14 @@ impl ChannelBuilder {
     /// `dns://_members._tcp.example.org?dns_record_type=SRV`. The coordinator removes the entries of
     /// crashed members from a store. See <https://github.com/rgroups/rgroups/blob/main/docs/guide/discovery.md>.
     ///
-    /// A stack without TCP switches to the transport of [`Config::tcp`](crate::Config::tcp), so call
+    /// A stack without TCP, or with MPING, switches to the transport of [`Config::tcp`](crate::Config::tcp), so call
     /// this before setting the address or port.
     pub fn discovery(mut self, url: &str) -> Self {
         let plan = self.config.plan_mut();
         match rgroups_discovery::from_url(url) {
             Ok(protocol) => {
-                if plan.find("TCP").is_none() {
+                // A source would list all ports of the wide range that multicast discovery allows.
+                if plan.find("TCP").is_none() || plan.find("MPING").is_some() {
                     use_network_of(plan, &StackPlan::tcp([] as [crate::Endpoint; 0]));
                 }
                 let position = plan.protocols.iter().position(is_discovery).unwrap_or(1);

@@ -40,7 +40,7 @@ pub use security::registry;
 pub use write::StackFile;
 
 use crate::discovery::{DnsPingConfig, RecordType, look_up_before_binding};
-use crate::net::bind::{BindChoice, IpVersion, Peers, choose_for_peers};
+use crate::net::bind::{BindChoice, BindOrigin, IpVersion, Peers, choose_for_peers};
 use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
 use crate::net::udp::UdpPlan;
@@ -57,7 +57,7 @@ use rgroups_core::protocols::rsvp::RsvpConfig;
 use rgroups_core::protocols::transport::{TransportConfig, UdpConfig};
 use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +95,18 @@ pub struct Setting {
     pub origin: String,
     /// The description of the attribute.
     pub doc: String,
+}
+
+impl Default for Config {
+    /// Returns the stack to start with: members connect over TCP, and discover each other on the same
+    /// network by IP multicast (JGroups `TCP` and `MPING`). It needs no settings on one host or on a LAN.
+    ///
+    /// Each member listens on the first free port from 7800 to 7899, and on that port plus 100. Without
+    /// IP multicast, as in most clouds, add [`seeds`](crate::ChannelBuilder::seeds) or a
+    /// [`discovery`](crate::ChannelBuilder::discovery) source.
+    fn default() -> Self {
+        Self::from_plan(StackPlan::tcp_mping())
+    }
 }
 
 impl Config {
@@ -503,26 +515,54 @@ impl Config {
         requested: Option<&BindAddr>,
         cluster: Option<&str>,
     ) -> Result<BindChoice, ConnectError> {
-        let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
-        let dns = self.plan.config::<DnsPingConfig>().filter(|_| requested.is_none());
-        let version = version
-            .or(dns.filter(|c| c.dns_record_type == RecordType::Aaaa).map(|_| IpVersion::V6));
+        let version = self.ip_version(requested);
         if self.is_loopback_only() {
             return self.choose_loopback(requested.map(BindAddr::as_str), version);
         }
+        let lookup = || match cluster {
+            Some(cluster) if self.has_provider() => look_up_before_binding(&self.plan, cluster),
+            Some(_) | None => Vec::new(),
+        };
+        let peers = Peers { lookup: Some(&lookup), ..self.peers() };
+        choose_for_peers(requested.map(BindAddr::as_str), version, peers)
+            .map_err(|e| no_address("bind_addr", e))
+    }
+
+    /// Returns the address that should replace the default choice `current`, now that the discovery
+    /// sources have `listed` these addresses, or that the host has more than loopback. Does not block.
+    pub(crate) fn better_bind_choice(
+        &self,
+        current: &BindChoice,
+        listed: &[SocketAddr],
+    ) -> Option<BindChoice> {
+        let has_news = current.ip.is_loopback() || listed.iter().any(|at| !at.ip().is_loopback());
+        if current.origin != BindOrigin::Default || self.is_loopback_only() || !has_news {
+            return None;
+        }
+        let peers = self.peers();
+        let literal = peers.hosts.iter().filter_map(Endpoint::addr);
+        let hosts: Vec<Endpoint> = literal.chain(listed.iter().copied()).map(Into::into).collect();
+        let peers = Peers { hosts: &hosts, ..peers };
+        let choice = choose_for_peers(None, self.ip_version(None), peers).ok()?;
+        (choice.ip != current.ip && !choice.ip.is_loopback()).then_some(choice)
+    }
+
+    /// Returns the IP version that the other addresses of the stack require, if any.
+    fn ip_version(&self, requested: Option<&BindAddr>) -> Option<IpVersion> {
+        let version = self.other_addresses().first().map(|(_, ip)| IpVersion::of(*ip));
+        let dns = self.plan.config::<DnsPingConfig>().filter(|_| requested.is_none());
+        version.or(dns.filter(|c| c.dns_record_type == RecordType::Aaaa).map(|_| IpVersion::V6))
+    }
+
+    /// Returns the initial hosts.
+    fn peers(&self) -> Peers<'_> {
         let hosts = self.plan.config::<TcpPingConfig>().map_or(&[][..], |c| &c.initial_hosts);
         let has_other_discovery = self.plan.protocols.iter().any(|p| {
             p.get::<PingConfig>().is_some()
                 || p.get::<MpingConfig>().is_some()
                 || p.provider().is_some()
         });
-        let lookup = || match cluster {
-            Some(cluster) if self.has_provider() => look_up_before_binding(&self.plan, cluster),
-            Some(_) | None => Vec::new(),
-        };
-        let peers = Peers { hosts, lookup: Some(&lookup), is_exhaustive: !has_other_discovery };
-        choose_for_peers(requested.map(BindAddr::as_str), version, peers)
-            .map_err(|e| no_address("bind_addr", e))
+        Peers { hosts, lookup: None, is_exhaustive: !has_other_discovery }
     }
 
     /// Returns the literal multicast and peer addresses. The bind address must have the same IP

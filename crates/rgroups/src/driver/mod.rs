@@ -4,6 +4,7 @@
 //! turns is left to a driver: [`thread`] blocks on a thread of its own, which can [lend](lender)
 //! the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
 
+pub(crate) mod address_check;
 mod backpressure;
 mod blocked_warnings;
 mod budget;

@@ -13,6 +13,7 @@ use rgroups_core::wire::ProtId;
 use rgroups_core::{Time, VecMap};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const REPEAT_WARNING: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Providers {
     workers: VecMap<ProtId, Worker>,
+    /// The result of each provider's last successful lookup.
+    results: VecMap<ProtId, Vec<SocketAddr>>,
     /// When each recent error was logged.
     logged: BTreeMap<String, Time>,
 }
@@ -31,7 +34,7 @@ impl Providers {
     pub(crate) fn start(plan: &StackPlan, waker: &Waker) -> io::Result<Self> {
         let spawn = |(id, provider)| Ok((id, Worker::spawn(provider, waker.clone())?));
         let workers = plan.providers().map(spawn).collect::<io::Result<_>>()?;
-        Ok(Self { workers, logged: BTreeMap::new() })
+        Ok(Self { workers, ..Self::default() })
     }
 
     #[cold]
@@ -54,10 +57,18 @@ impl Providers {
                     });
                 }
                 if let ProviderRequest::Refresh(_) = request {
+                    if let Some(addresses) = &outcome.addresses {
+                        self.results.insert(*owner, addresses.clone());
+                    }
                     out.push(RawEvent::Lookup(*owner, outcome.addresses));
                 }
             }
         }
+    }
+
+    /// Returns the addresses that the providers have last listed.
+    pub(super) fn listed(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.results.values().flatten().copied()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -275,6 +275,14 @@ pub(crate) fn network(shared: &Shared, notice: core::stack::app::NetworkNotice) 
                 if removed == member { name(member) } else { "this member".to_owned() }
             )
         }
+        NetworkNotice::StayingOut { member } => log!(warn, shared, code = "RG0221";
+            "the group has excluded this member, which cannot reach {}; staying out until that link \
+             works. Check the firewall, routes and MTU between the hosts",
+            name(member)
+        ),
+        NetworkNotice::Returning { member } => {
+            log!(info, shared; "the link to {} no longer keeps this member out", name(member));
+        }
         NetworkNotice::LinkFailed { member, removed } => log!(warn, shared, code = "RG0214";
             "{} responds to other members but not to this one; asking the coordinator to remove {} \
              so that the group is not blocked. Check the firewall, routes and MTU between the hosts",

@@ -87,6 +87,7 @@ impl Reporter {
         let conditions = [
             (shared.work.is_draining() || !shared.commands.is_open(), NotReady::ShuttingDown),
             (self.is_rejoining || node.stack().group().is_joining_suspended, NotReady::Rejoining),
+            (node.stack().group().has_failed_link, NotReady::LinkFailed),
             (is_fetching_state, NotReady::AwaitingState),
         ];
         let accounts = inspection.multicast_credits.iter().chain(&inspection.unicast_credits);

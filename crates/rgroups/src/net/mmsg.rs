@@ -13,6 +13,7 @@ use mio::net::{TcpStream, UdpSocket};
 use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
+use std::time::SystemTime;
 
 /// The most datagrams that one call sends.
 const BATCH: usize = 64;
@@ -32,6 +33,8 @@ pub(crate) struct Received {
     pub(crate) slots: usize,
     /// The socket's cumulative count of receive buffer drops, if the kernel reports it.
     pub(crate) overflowed: Option<u32>,
+    /// When the first datagram reached the host, if the socket has [timestamps](enable_timestamps).
+    pub(crate) arrived_at: Option<SystemTime>,
 }
 
 /// Reusable receive buffers.
@@ -115,6 +118,46 @@ mod linux {
         set(libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
         set(libc::SOL_UDP, libc::UDP_GRO, 1);
         set(libc::SOL_UDP, libc::UDP_SEGMENT, 0)
+    }
+
+    /// Makes the kernel report the arrival time of datagrams, if it can.
+    pub(crate) fn enable_timestamps(socket: &UdpSocket) {
+        let _ = sockopt::set(&SockRef::from(socket), libc::SOL_SOCKET, libc::SO_TIMESTAMPNS, 1);
+    }
+
+    /// Room for the control messages of a received datagram: two integers and a timestamp.
+    type ReceivedControls = [u64; 12];
+
+    /// Returns the data of the control message with this level and type, if it has the size of `T`.
+    ///
+    /// # Safety
+    ///
+    /// The kernel must have filled `header`, whose control buffer must still exist. Any bits must be a
+    /// valid `T`.
+    unsafe fn control_data<T>(
+        header: &libc::msghdr,
+        kind: (libc::c_int, libc::c_int),
+    ) -> Option<T> {
+        // SAFETY: these macros return null or a complete control message within the buffer, and the
+        // length of its data is checked.
+        unsafe {
+            let mut control = libc::CMSG_FIRSTHDR(header);
+            while let Some(found) = control.as_ref() {
+                if (found.cmsg_level, found.cmsg_type) == kind
+                    && found.cmsg_len as u64 == u64::from(libc::CMSG_LEN(size_of::<T>() as u32))
+                {
+                    return Some(libc::CMSG_DATA(control).cast::<T>().read_unaligned());
+                }
+                control = libc::CMSG_NXTHDR(header, control);
+            }
+        }
+        None
+    }
+
+    fn system_time(at: libc::timespec) -> Option<SystemTime> {
+        let seconds = std::time::Duration::from_secs(at.tv_sec.try_into().ok()?);
+        let nanos = std::time::Duration::from_nanos(at.tv_nsec.try_into().ok()?);
+        SystemTime::UNIX_EPOCH.checked_add(seconds + nanos)
     }
 
     /// Returns how many datagrams at the front of `list` can be sent as one GSO buffer with segments
@@ -213,7 +256,7 @@ mod linux {
         });
         // SAFETY: all-zero is a valid value of these plain C structures.
         let mut headers: [libc::mmsghdr; N] = unsafe { std::mem::zeroed() };
-        let mut controls = [[Control::empty(); 2]; N];
+        let mut controls = [ReceivedControls::default(); N];
         for (((name, part), control), h) in
             names.iter_mut().zip(&mut parts).zip(&mut controls).zip(&mut headers)
         {
@@ -236,7 +279,7 @@ mod linux {
             )
         };
         let got = usize::try_from(got).map_err(|_| io::Error::last_os_error())?;
-        let mut overflowed = None;
+        let (mut overflowed, mut arrived_at) = (None, None);
         for (i, (h, name)) in headers.iter().zip(names).take(got).enumerate() {
             let b = &mut slots.buffers[i];
             // SAFETY: the buffer was empty and the kernel initialised its first `msg_len` bytes,
@@ -244,11 +287,14 @@ mod linux {
             unsafe { b.set_len((h.msg_len as usize).min(b.capacity())) };
             // SAFETY: the kernel wrote an address of this length into `name`.
             let from = unsafe { SockAddr::new(name, h.msg_hdr.msg_namelen) };
-            let control_value = |kind| {
-                let control =
-                    controls[i].iter().find(|c| (c.header.cmsg_level, c.header.cmsg_type) == kind);
-                control.map(|c| u32::from_ne_bytes(c.data))
-            };
+            // SAFETY: the kernel has filled the header, `controls` still exists, and the data are integers.
+            let control_value = |kind| unsafe { control_data::<u32>(&h.msg_hdr, kind) };
+            if i == 0 {
+                // SAFETY: as above.
+                let at =
+                    unsafe { control_data(&h.msg_hdr, (libc::SOL_SOCKET, libc::SCM_TIMESTAMPNS)) };
+                arrived_at = at.and_then(system_time);
+            }
             overflowed = control_value((libc::SOL_SOCKET, libc::SO_RXQ_OVFL)).or(overflowed);
             let segment_size = control_value((libc::SOL_UDP, libc::UDP_GRO))
                 .filter(|n| *n > 0)
@@ -261,7 +307,7 @@ mod linux {
                 sink(from, bytes);
             }
         }
-        Ok(Received { slots: got, overflowed })
+        Ok(Received { slots: got, overflowed, arrived_at })
     }
 }
 
@@ -273,6 +319,8 @@ mod portable {
     pub(crate) fn offload(_: &UdpSocket) -> bool {
         false
     }
+
+    pub(crate) fn enable_timestamps(_: &UdpSocket) {}
 
     pub(crate) fn gso_batch_len(_: &[(SocketAddr, Bytes)], _max_segment: usize) -> usize {
         1
@@ -321,20 +369,24 @@ mod portable {
                 // Windows reports here that an earlier datagram was sent to a closed port.
                 Err(e) if e.kind() == io::ErrorKind::ConnectionReset => {}
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock && filled > 0 => {
-                    return Ok(Received { slots: filled, overflowed: None });
+                    return Ok(Received { slots: filled, ..Received::default() });
                 }
                 // A short batch would tell the caller that the socket is drained.
                 Err(e) => return Err(e),
             }
         }
-        Ok(Received { slots: N, overflowed: None })
+        Ok(Received { slots: N, ..Received::default() })
     }
 }
 
 #[cfg(all(target_os = "linux", not(rgroups_portable)))]
-pub(crate) use linux::{gso_batch_len, is_gso_unsupported, offload, receive, send};
+pub(crate) use linux::{
+    enable_timestamps, gso_batch_len, is_gso_unsupported, offload, receive, send,
+};
 #[cfg(any(not(target_os = "linux"), rgroups_portable))]
-pub(crate) use portable::{gso_batch_len, is_gso_unsupported, offload, receive, send};
+pub(crate) use portable::{
+    enable_timestamps, gso_batch_len, is_gso_unsupported, offload, receive, send,
+};
 
 #[cfg(test)]
 mod tests {
@@ -376,6 +428,20 @@ mod tests {
                 if coalesced { 6 } else { 55 }
             );
         }
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(rgroups_portable)))]
+    fn timestamp_is_the_arrival_and_not_the_read() {
+        let ((from, _), (to, at)) = (socket(), socket());
+        offload(&to);
+        enable_timestamps(&to);
+        // The kernel starts to take timestamps a moment after the first socket has asked for them.
+        drain(&to);
+        let before = SystemTime::now();
+        send(&from, &[(at, Bytes::from("a"))], 0).expect("sent");
+        let arrived_at = drain(&to).1[0].arrived_at.expect("a timestamp");
+        assert!(arrived_at >= before && arrived_at.elapsed().unwrap().as_millis() >= 50);
     }
 
     #[test]

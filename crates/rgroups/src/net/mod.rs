@@ -470,6 +470,14 @@ impl Net {
         self.has_input()
     }
 
+    /// See [`udp::Udp::take_input_delay`]. Returns zero for other transports.
+    pub(crate) fn take_input_delay(&mut self) -> Duration {
+        match &mut self.datagrams {
+            Datagrams::Udp(udp) => udp.take_input_delay(),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Replaces the datagrams in `out` from index `first` on, and those in `arrived`, by the
     /// plaintext of the acceptable ones.
     #[inline(never)]

@@ -249,6 +249,10 @@ impl Conn {
             };
             let n = fill_slices(&mut slices, &self.queue, batch_size);
             let result = match &mut self.layer {
+                Layer::Tls(session) if session.wants_write() && !session.is_established() => {
+                    *system_calls += 1;
+                    session.write_to(&mut SmallSegments(stream)).map(|_| 0)
+                }
                 Layer::Tls(session) if session.wants_write() => {
                     *system_calls += 1;
                     session.write_to(&mut NoSignal(stream)).map(|_| 0)
@@ -424,6 +428,38 @@ impl io::Write for NoSignal<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Writes a TLS handshake in small TCP segments.
+///
+/// A path that drops large packets then admits the same connections as without TLS. Failure detection
+/// needs those to find out which member is behind that path.
+struct SmallSegments<'a>(&'a TcpStream);
+
+impl SmallSegments<'_> {
+    /// The largest write, in bytes. With its headers it fits the 576 bytes that every IPv4 host accepts.
+    const SIZE: usize = 512;
+}
+
+impl io::Write for SmallSegments<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        write_segment(self.0, &bytes[..bytes.len().min(Self::SIZE)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes bytes that the kernel does not merge with later ones, even in a retransmission.
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
+fn write_segment(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    socket2::SockRef::from(stream).send_with_flags(bytes, libc::MSG_NOSIGNAL | libc::MSG_EOR)
+}
+
+#[cfg(any(not(target_os = "linux"), rgroups_portable))]
+fn write_segment(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    write_slices(stream, &[IoSlice::new(bytes)])
 }
 
 /// Points `slices` at the next frames of `queue`, until they hold at least `batch_size`. Returns the

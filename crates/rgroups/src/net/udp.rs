@@ -22,6 +22,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 /// Maximum receive calls per socket and turn, which bounds the input of a turn.
 const RECEIVES_PER_TURN: usize = 4;
@@ -109,6 +110,8 @@ struct SocketState {
     gso: bool,
     /// The kernel's last reported count of receive buffer drops.
     overflowed: u32,
+    /// See [`Udp::take_input_delay`].
+    input_delay: Duration,
 }
 
 impl Udp {
@@ -122,8 +125,13 @@ impl Udp {
         let (socket, local) = bind_unicast(plan, &mut accept)?;
         let buffer = plan.mcast_recv_buf;
         let multicast = plan.group.map(|g| bind_multicast(plan.local_ip, g, buffer)).transpose()?;
+        let max_datagram = max_datagram(plan.local_ip.ip);
         let register = |socket: Socket, token| {
             let mut socket = UdpSocket::from_std(socket.into());
+            // On loopback, congestion control ignores delay.
+            if max_datagram < UNLIMITED_DATAGRAM {
+                mmsg::enable_timestamps(&socket);
+            }
             registry
                 .register(&mut socket, token, Interest::READABLE)
                 .map_err(|e| BindFailure::system("register a UDP socket for polling", e))?;
@@ -134,6 +142,7 @@ impl Udp {
                 readable: true,
                 is_busy: false,
                 overflowed: 0,
+                input_delay: Duration::ZERO,
             })
         };
         let unicast = register(socket, UDP_UNICAST)?;
@@ -144,7 +153,7 @@ impl Udp {
             local_ip: plan.local_ip,
             local,
             group: plan.group.map(|g| with_interface_scope(plan.local_ip, g)),
-            max_datagram: max_datagram(plan.local_ip.ip),
+            max_datagram,
             queue: Vec::new(),
             queued: 0,
             send_buffer: SendBufferState::Free,
@@ -214,6 +223,12 @@ impl Udp {
             out.append(&mut self.read_ahead);
         }
         self.receive_multicasts(faults, counters, out);
+    }
+
+    /// Returns the longest time for which a datagram has waited in a socket, of those read since the
+    /// previous call.
+    pub(crate) fn take_input_delay(&mut self) -> Duration {
+        self.sockets().map(|state| std::mem::take(&mut state.input_delay)).max().unwrap_or_default()
     }
 
     fn receive_multicasts(
@@ -426,7 +441,10 @@ impl SocketState {
                 false => (FEW_SLOTS, mmsg::receive::<FEW_SLOTS>(&self.socket, slots, sink)),
             };
             match received {
-                Ok(Received { slots, overflowed }) => {
+                Ok(Received { slots, overflowed, arrived_at }) => {
+                    if let Some(waited) = arrived_at.and_then(|at| at.elapsed().ok()) {
+                        self.input_delay = self.input_delay.max(waited);
+                    }
                     // A short batch means the socket is drained; the next datagram raises an event.
                     (self.readable, self.is_busy) = (slots == capacity, slots >= FEW_SLOTS);
                     if let Some(now) = overflowed.filter(|n| *n != self.overflowed) {

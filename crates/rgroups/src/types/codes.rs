@@ -206,6 +206,26 @@ pub const ALL: &[Code] = &[
         "TCP connections between two members stall on large packets, so one member is removed",
         "check the MTU of the path, or set `net.ipv4.tcp_mtu_probing=1`",
     ),
+    code(
+        "RG0219",
+        None,
+        "the bind address is gone, or discovery has shown that another one is right, so the member \
+         is not live",
+        "restart the member; to prevent a wrong choice, set `RGROUPS_BIND_ADDR`",
+    ),
+    code(
+        "RG0220",
+        None,
+        "the host refuses connections to the member's own port, and probably to all other members",
+        "check that the proxy of the service mesh runs, and that the firewall accepts local \
+         connections",
+    ),
+    code(
+        "RG0221",
+        None,
+        "this member is excluded because it cannot reach another one, and stays out until it can",
+        "check the firewall, routes and MTU between the two hosts, in both directions",
+    ),
     code("RG0301", None, "failed to join the cluster", "run `rgroups doctor --cluster NAME`"),
     code(
         "RG0302",

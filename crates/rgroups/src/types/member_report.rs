@@ -292,6 +292,12 @@ pub enum NotReady {
     /// A reader is exempt while its task waits in an operation of the channel, and if its
     /// [`Overflow`](crate::topic::Overflow) policy drops messages.
     ReaderStuck,
+    /// The group has excluded the member because it cannot reach another one. It stays out until that
+    /// link works, or the other member leaves.
+    LinkFailed,
+    /// The host has lost the member's bind address, or the member is alone and discovery shows that
+    /// another address of the host is the right one. The member is not live: a restart chooses again.
+    AddressUnusable,
     /// A reason that a later version has reported.
     #[serde(other)]
     Other,
@@ -312,6 +318,8 @@ impl fmt::Display for NotReady {
             Self::StorageFailed => "storage failed",
             Self::StorageStalled => "storage stalled",
             Self::ReaderStuck => "reader stuck",
+            Self::LinkFailed => "link to a member failed",
+            Self::AddressUnusable => "bind address unusable",
             Self::Other => "not ready",
         })
     }
@@ -333,7 +341,12 @@ impl MemberReport {
     pub(crate) fn is_live(&self) -> bool {
         let is_volatile_voter =
             self.store.is_some_and(|store| store.is_voter && store.is_in_memory);
-        is_volatile_voter || !self.not_ready.contains(&NotReady::ReaderStuck)
+        let needs_restart = |why: &NotReady| match why {
+            NotReady::ReaderStuck => !is_volatile_voter,
+            NotReady::AddressUnusable => true,
+            _ => false,
+        };
+        !self.not_ready.iter().any(needs_restart)
     }
 
     /// Encodes the report as CBOR. Drops the oldest history until it has at most `limit` bytes.
@@ -379,7 +392,8 @@ mod tests {
     const VECTOR: &str = r#"{
         "version": "0.1.0", "uptime": {"secs": 1, "nanos": 2}, "protocols": ["UDP"],
         "not_ready": ["stopped", "unresponsive", "shutting_down", "rejoining", "awaiting_state",
-            "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled", "reader_stuck"],
+            "no_quorum", "runtime_shut_down", "storage_failed", "storage_stalled", "reader_stuck",
+            "link_failed", "address_unusable"],
         "store": {"availability": "no_quorum", "voters": 3, "reachable_voters": 1,
             "verified_index": 3, "corrupt_replicas": 1, "disputed_replicas": 2,
             "has_conflict": true, "is_in_memory": true,

@@ -17,12 +17,15 @@ use rgroups_core::services::map::Replicator;
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Duration, Rng, Uuid, View};
+use rgroups_security::stream::HANDSHAKE_TIMEOUT;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The name of the cluster that all nodes join.
 const CLUSTER: &[u8] = b"sim";
+/// The longest [handshake](Cluster::set_handshake_time) that the oracles allow for.
+pub(crate) const MAX_HANDSHAKE_TIME: Duration = Duration::from_secs(3);
 
 /// The implementation that a member's UUID advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,6 +150,9 @@ impl Cluster {
         }
         self.with_streams(|s, cx| s.power_on(host, cx));
         let mut process = Process::new(incarnation, node);
+        if !self.streams.kernel.handshake_time.is_zero() {
+            process.node.extend_handshake_timeout(HANDSHAKE_TIMEOUT);
+        }
         process.sealing = self.start_sealing(host);
         process.providers.0 = plan.providers().collect();
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
@@ -312,7 +318,13 @@ impl Cluster {
     fn record_blocked_links(&mut self) {
         let hosts = || (0..self.members.len()).map(Host);
         let directions = hosts().flat_map(|a| hosts().map(move |b| (a, b)));
-        let blocked = directions.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
+        // A path with a small MTU blocks each connection from its first large segment on.
+        let limits = &self.streams.segment_limits;
+        let is_blocked = |(a, b): &(Host, Host)| {
+            !self.network.reaches(*a, *b)
+                || a != b && (limits.contains_key(a) || limits.contains_key(b))
+        };
+        let blocked = directions.filter(is_blocked).collect();
         self.record(None, EventKind::Partitioned(blocked));
     }
 
@@ -332,7 +344,26 @@ impl Cluster {
 
     /// Drops all of the transport's IP multicasts, as a switch without an IGMP querier does.
     pub fn drop_multicasts(&mut self) {
-        self.network.drops_multicasts = true;
+        self.set_multicast_down(true);
+    }
+
+    /// Begins or ends [`Cluster::drop_multicasts`].
+    pub fn set_multicast_down(&mut self, is_down: bool) {
+        if std::mem::replace(&mut self.network.drops_multicasts, is_down) != is_down {
+            self.record(None, EventKind::MulticastDown(is_down));
+        }
+    }
+
+    /// Delays the first write on every new connection by `time`, as a TLS handshake between busy
+    /// processes does.
+    pub fn set_handshake_time(&mut self, time: Duration) {
+        if std::mem::replace(&mut self.streams.kernel.handshake_time, time) == time {
+            return;
+        }
+        self.record(None, EventKind::HandshakeTime(time));
+        for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
+            process.node.extend_handshake_timeout(HANDSHAKE_TIMEOUT);
+        }
     }
 
     /// Returns the hosts that have had a proxy.
@@ -355,6 +386,8 @@ impl Cluster {
     pub fn drop_large_segments(&mut self, name: &str, limit: usize) {
         let host = self.host(name).unwrap_or_else(|| self.add_member(name));
         self.streams.segment_limits.insert(host, limit);
+        self.record(None, EventKind::Network(format!("mtu {name} {limit}")));
+        self.record_blocked_links();
     }
 
     /// Sends the node random bytes from a non-member `times` times, both as datagrams and on
@@ -397,9 +430,10 @@ impl Cluster {
     /// `link`. Crashed nodes are not restarted.
     pub fn end_all_faults(&mut self, link: Link) {
         SimMark::LinkQueueSurvivesHeal.reach_if(self.network.has_backlog(self.now()));
+        self.set_multicast_down(false);
+        self.set_handshake_time(Duration::ZERO);
         self.network.reset_faults(link);
         self.streams.segment_limits.clear();
-        self.network.drops_multicasts = false;
         for (host, proxy) in self.streams.proxies.clone() {
             if proxy == Proxy::Down {
                 self.streams.proxies.remove(&host);

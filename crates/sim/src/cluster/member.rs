@@ -58,6 +58,8 @@ pub(super) struct Process {
     pub(super) inputs: VecDeque<RawEvent>,
     /// Total size in bytes of the datagrams in `inputs`.
     datagram_bytes: usize,
+    /// When the oldest datagram in `inputs` arrived from the network.
+    pub(super) waiting_since: Option<Time>,
     pub(super) commands: VecDeque<Command>,
     pub(super) admission: Admission,
     /// The incidents that the application's only handle has reported.
@@ -128,6 +130,7 @@ impl Process {
             turn_at: None,
             inputs: VecDeque::new(),
             datagram_bytes: 0,
+            waiting_since: None,
             commands: VecDeque::new(),
             admission: Admission::default(),
             cursor: Incidents::default(),

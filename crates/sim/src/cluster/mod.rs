@@ -48,6 +48,7 @@ use bytes::Bytes;
 pub(crate) use calls::has_taken_effect;
 pub use calls::{OutgoingRpc, RpcBehaviour, RpcHandlerMode, rpc_index, rpc_op, value};
 use duplicate_sends::DuplicateSendDetector;
+pub(crate) use faults::MAX_HANDSHAKE_TIME;
 pub use member::Consumption;
 use member::{Member, Process};
 pub use objects::object_op_index;
@@ -609,6 +610,7 @@ impl Cluster {
         let Some(process) = self.members[to.0].process.as_mut() else { return };
         let incarnation = process.incarnation;
         if process.queue(event) {
+            process.waiting_since.get_or_insert(self.now);
             self.wake(incarnation, self.settings.turn_delay);
         } else if !process.frozen {
             self.count_path_drop(plaintext);

@@ -52,6 +52,7 @@ impl Cluster {
         let mut commands = std::mem::take(&mut process.commands);
         let consumed = std::mem::take(&mut process.consumed);
         let mut inputs = process.take_inputs();
+        let input_delay = process.waiting_since.take().map_or(Duration::ZERO, |at| now.since(at));
         if bursts {
             for op in process.admission.admit(&process.node, &mut commands) {
                 self.record(Some(incarnation), EventKind::Resolved(message_of(op), OpResult::Sent));
@@ -76,9 +77,7 @@ impl Cluster {
             if !consumed.is_empty() {
                 node.submit(local, Command::Consumed(consumed));
             }
-            for event in inputs.drain(..) {
-                node.receive(local, event);
-            }
+            node.receive_all(local, inputs.drain(..), input_delay);
             admission::submit(node, local, commands);
             node.advance(local, false);
             node.end_turn(local);

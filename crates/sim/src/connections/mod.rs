@@ -50,6 +50,8 @@ pub struct Kernel {
     pub chunking: bool,
     /// Maximum number of connections waiting for the process to accept them.
     pub backlog: usize,
+    /// The time from the opening of a connection until its first write, as with a TLS handshake.
+    pub handshake_time: Duration,
 }
 
 impl Kernel {
@@ -71,6 +73,7 @@ impl Default for Kernel {
             retransmit_delay: Duration::from_millis(200),
             chunking: true,
             backlog: 50,
+            handshake_time: Duration::ZERO,
         }
     }
 }
@@ -352,6 +355,12 @@ impl Streams {
                 let Some(stream) = self.streams.get_mut(&id) else { return };
                 if let Some((incarnation, conn)) = stream.establish() {
                     cx.out.push(Effect::Notify(incarnation, RawEvent::Connected { conn }));
+                }
+                if !self.kernel.handshake_time.is_zero() {
+                    let end = cx.now + self.kernel.handshake_time;
+                    stream.side(End::Opener).handshake_until = end;
+                    let step = ConnectionEvent::Writable { stream: id, from: End::Opener };
+                    cx.out.push(Effect::Schedule(end, step));
                 }
                 stream.flush_queued(id, End::Opener, &self.kernel, cx);
             }

@@ -82,6 +82,8 @@ pub(super) struct Side {
     unsent: VecDeque<(Time, usize)>,
     /// The time of the last [`ConnectionEvent::Writable`] that was scheduled.
     writable_at: Time,
+    /// No data leaves `queued` before this time.
+    pub(super) handshake_until: Time,
     /// Whether a FIN follows the queued data.
     fin_pending: bool,
     /// Whether a FIN or reset has been sent. No segment follows it.
@@ -106,6 +108,7 @@ impl Side {
             queued: WriteQueue::default(),
             unsent: VecDeque::new(),
             writable_at: Time::ZERO,
+            handshake_until: Time::ZERO,
             fin_pending: false,
             ended: false,
             in_window: 0,
@@ -303,7 +306,8 @@ impl Stream {
         kernel: &Kernel,
         cx: &mut Context<'_>,
     ) {
-        if self.at(from).ended || self.at(from).is_opening() {
+        let side = self.at(from);
+        if side.ended || side.is_opening() || cx.now < side.handshake_until {
             return;
         }
         let mut moved = 0;

@@ -42,6 +42,8 @@ impl Index {
             | EventKind::Paused(_)
             | EventKind::Slowed(_)
             | EventKind::ProxyDown(..)
+            | EventKind::MulticastDown(_)
+            | EventKind::HandshakeTime(_)
             | EventKind::Partitioned(_)
             | EventKind::Network(_) => self.faults.push(i),
             EventKind::StateFetchStarted(..)

@@ -186,6 +186,10 @@ pub enum EventKind {
     Slowed(Duration),
     /// The proxy of a host stopped (`true`) or started again.
     ProxyDown(Host, bool),
+    /// IP multicast stopped (`true`) or works again.
+    MulticastDown(bool),
+    /// The handshakes of new connections take this long from now on.
+    HandshakeTime(Duration),
     /// The application's consumption rate changed, in bytes per second. `Some(0)` means stopped and
     /// `None` unlimited.
     ConsumptionRate(Option<u64>),

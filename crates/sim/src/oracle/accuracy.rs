@@ -110,7 +110,9 @@ fn could_respond(
             affects_pair(f) && f.to + bounds.reconnection >= from
         }
         FaultKind::Paused | FaultKind::Slow => affects_pair(f) && f.to >= from,
-        FaultKind::Crash => false,
+        FaultKind::SlowHandshakes => f.to + crate::cluster::MAX_HANDSHAKE_TIME >= from,
+        // Probes and their responses are unicasts.
+        FaultKind::Crash | FaultKind::MulticastDown => false,
     };
     !faults.spans().iter().any(|f| f.from <= s.at && hinders(f))
 }

@@ -39,6 +39,10 @@ pub(crate) enum FaultKind {
     ProxyDown,
     /// Some nodes could not reach others.
     Partitioned,
+    /// IP multicast reached no other host.
+    MulticastDown,
+    /// New connections carried no data for a while.
+    SlowHandshakes,
 }
 
 /// All faults of a run.
@@ -78,6 +82,8 @@ impl Faults {
                 EventKind::Paused(on) => (FaultKind::Paused, *on),
                 EventKind::Slowed(by) => (FaultKind::Slow, !by.is_zero()),
                 EventKind::Partitioned(cut) => (FaultKind::Partitioned, !cut.is_empty()),
+                EventKind::MulticastDown(is_down) => (FaultKind::MulticastDown, *is_down),
+                EventKind::HandshakeTime(time) => (FaultKind::SlowHandshakes, !time.is_zero()),
                 EventKind::Network(_) if f.incarnation.is_some() => (FaultKind::Reset, true),
                 EventKind::ProxyDown(host, is_down) => {
                     for process in

@@ -253,6 +253,8 @@ invariants! {
     ScopedDiscovery = "scoped-discovery",
     /// At rest, the bookkeeping of the layers and the time of a view change are those of a new group.
     NoAgeing = "no-ageing",
+    /// The probes of UDP congestion control are bounded by the data and the time.
+    BoundedProbes = "bounded-probes",
 
     // Reporting
     /// Exclusions, merges and long waits for credit are reported to the application.

@@ -69,7 +69,12 @@ fn late_exclusions(h: &History, faults: &Faults, bounds: &TimeBounds) -> Vec<Vio
 fn stops_process(span: &FaultSpan) -> bool {
     match span.kind {
         FaultKind::Crash | FaultKind::Paused => true,
-        FaultKind::Slow | FaultKind::Reset | FaultKind::ProxyDown | FaultKind::Partitioned => false,
+        FaultKind::Slow
+        | FaultKind::Reset
+        | FaultKind::ProxyDown
+        | FaultKind::Partitioned
+        | FaultKind::MulticastDown
+        | FaultKind::SlowHandshakes => false,
     }
 }
 

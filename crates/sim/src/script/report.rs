@@ -78,6 +78,8 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::Paused(_)
         | EventKind::Slowed(_)
         | EventKind::ProxyDown(..)
+        | EventKind::MulticastDown(_)
+        | EventKind::HandshakeTime(_)
         | EventKind::ConsumptionRate(_)
         | EventKind::Sent(_)
         | EventKind::Blocked(..)

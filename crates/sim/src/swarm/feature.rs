@@ -66,6 +66,8 @@ pub enum Feature {
     Proxies,
     /// The stack has ROUTES, and applications subscribe and publish to direct topics.
     Topics,
+    /// IP multicast is interrupted on UDP. On TCP, a path has a small MTU, or handshakes are slow.
+    PathFaults,
 }
 
 impl Feature {
@@ -118,6 +120,7 @@ impl RunSpec {
             Feature::SparseMonitoring => &mut self.sparse,
             Feature::Proxies => &mut self.proxies,
             Feature::Topics => &mut self.topics,
+            Feature::PathFaults => &mut self.path_faults,
         }
     }
 }

@@ -74,7 +74,7 @@ fn feature_probability(feature: Feature) -> f64 {
         | Feature::ClusterKey
         | Feature::Topics
         | Feature::Ethernet => 0.25,
-        Feature::Counters | Feature::Maps | Feature::Proxies => 0.15,
+        Feature::Counters | Feature::Maps | Feature::Proxies | Feature::PathFaults => 0.15,
         Feature::Variants => 0.08,
     }
 }
@@ -131,6 +131,7 @@ impl Generator {
                 Feature::SparseMonitoring,
                 Feature::Proxies,
                 Feature::Topics,
+                Feature::PathFaults,
             ]
             .contains(f)
         }) {
@@ -147,6 +148,7 @@ impl Generator {
         run_spec.sparse = rng.chance(feature_probability(Feature::SparseMonitoring));
         run_spec.proxies = rng.chance(feature_probability(Feature::Proxies));
         run_spec.topics = rng.chance(feature_probability(Feature::Topics));
+        run_spec.path_faults = rng.chance(feature_probability(Feature::PathFaults));
         if seed % LARGE_GROUP_EVERY == LARGE_GROUP_EVERY - 1 {
             run_spec.members = LARGE_GROUP;
         }

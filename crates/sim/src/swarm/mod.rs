@@ -191,6 +191,8 @@ pub struct RunSpec {
     pub proxies: bool,
     /// The stack has ROUTES, and applications use direct topics.
     pub topics: bool,
+    /// IP multicast is interrupted, a TCP path has a small MTU, or handshakes are slow.
+    pub path_faults: bool,
     /// The name of a deliberate protocol bug to enable (cargo feature `mutants`).
     pub mutant: Option<String>,
 }

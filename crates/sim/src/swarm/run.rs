@@ -172,6 +172,7 @@ fn execute(c: &Configuration, keep_lines: bool) -> Run {
         run.idle();
         run.check_ping_store();
         run.check_bookkeeping();
+        run.check_probe_traffic();
         run.check_view_change_time();
         run.leave_all();
     }
@@ -360,6 +361,26 @@ impl Run {
         }
     }
 
+    /// Checks that the probes of congestion control are a fraction of the data, apart from a low rate of
+    /// repetitions per peer.
+    fn check_probe_traffic(&mut self) {
+        const BYTES_PER_PROBE: u64 = 1_000;
+        const REPETITIONS_PER_SECOND: u64 = 2;
+        let names = self.running();
+        let c = &self.cluster;
+        let repetitions =
+            REPETITIONS_PER_SECOND * c.now().since(rgroups_core::Time::ZERO).as_secs();
+        for name in &names {
+            let probes = c.gauge(name, "num_probes_sent");
+            let bound = c.gauge(name, "num_bytes_sent") / BYTES_PER_PROBE
+                + repetitions * c.names().count() as u64;
+            if probes > bound {
+                let text = format!("{name} has sent {probes} probes, more than {bound}");
+                self.violations.push(Violation::new(Invariant::BoundedProbes, text));
+            }
+        }
+    }
+
     /// Makes the newest member leave, and checks that the view change needs no retransmission, as in a
     /// new group.
     fn check_view_change_time(&mut self) {
@@ -423,6 +444,9 @@ impl Run {
             Action::Await(trigger, timeout) => trigger.wait(c, *timeout),
             Action::Reset(name) => c.reset_connections(name),
             Action::Proxy(name, proxy) => c.set_proxy(name, *proxy),
+            Action::MulticastDown(is_down) => c.set_multicast_down(*is_down),
+            Action::SmallMtu(name, limit) => c.drop_large_segments(name, *limit),
+            Action::HandshakeTime(time) => c.set_handshake_time(*time),
             Action::ForeignTraffic(name, times) => {
                 c.garbage(name, *times);
                 c.foreign_discovery(name);

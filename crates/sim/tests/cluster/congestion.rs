@@ -392,3 +392,14 @@ fn flush_does_not_request_queued_multicasts() {
         assert_eq!(gauge(&c, "C", "xmit_reqs_sent"), 0, "{caller}");
     }
 }
+
+#[test]
+fn delay_in_the_socket_of_a_slow_receiver_does_not_shrink_the_window() {
+    let mut c = group(1, Link::ethernet(1_000, 1_000_000), &["A", "B"]);
+    let message = Outgoing::new(None, 20_000);
+    transfer(&mut c, &["A"], &message, MEGABYTE, "B");
+    c.slow("B", 15 * MS);
+    let took = transfer(&mut c, &["A"], &message, 10 * MEGABYTE, "B")[0];
+    let window = gauge(&c, "A", "min_congestion_window");
+    assert!(took < 1_000 * MS, "{took:?} with a window of {window} bytes");
+}

@@ -4,10 +4,11 @@ use rgroups_sim::oracle::Invariant;
 use std::path::{Path, PathBuf};
 
 /// The invariants that the swarm checks itself, because they are not properties of a history.
-const WITHOUT_ORACLE: [Invariant; 4] = [
+const WITHOUT_ORACLE: [Invariant; 5] = [
     Invariant::DiscoveryEntries,
     Invariant::ScopedDiscovery,
     Invariant::NoAgeing,
+    Invariant::BoundedProbes,
     Invariant::ValidPlan,
 ];
 

@@ -9,6 +9,7 @@ mod coincidences;
 mod congestion;
 mod discovery;
 mod exploration;
+mod failed_links;
 mod failure_detection;
 mod feedback;
 mod host_faults;

@@ -285,9 +285,10 @@ fn connections_to_listed_non_members_are_closed() {
     let records = Records::new(transport_addresses(1));
     let (mut c, names) = cluster(1, with_records(&records), 3);
     c.form(&names[..2]);
-    // C accepts connections, but has another discovery protocol and never responds.
+    // C accepts connections, but never responds.
     c.start_with("C", &with_seeds(0));
     c.run_for(10 * SECOND);
+    c.freeze("C");
     let is_connected = |c: &Cluster| format!("{:?}", c.node("A")).contains("10.0.0.3:7800: Peer");
     records.set(transport_addresses(3));
     assert!(c.run_until(60 * SECOND, is_connected));
@@ -358,4 +359,38 @@ fn many_groups_that_cannot_merge_yet_do_not_flood_each_other() {
     c.run_for(15 * SECOND);
     assert_group(&mut c, &names, 0);
     assert!(counted(&c, "INFO") <= 6 * 40 * 40, "{}", counted(&c, "INFO"));
+}
+
+#[test]
+fn joiner_waits_for_its_slow_handshakes() {
+    let (mut c, names) = cluster(1, with_seeds(2), 3);
+    c.start(&names[0]);
+    assert_group(&mut c, &names[..1], 3);
+    c.set_handshake_time(4 * SECOND);
+    start(&mut c, &names[1..], 1);
+    assert!(c.run_until(30 * SECOND, |c| names.iter().all(|name| c.view(name).is_some())));
+    assert_eq!(founders(&c), 1);
+}
+
+#[test]
+fn handshake_that_never_ends_delays_a_founding_for_a_bounded_time() {
+    let (mut c, names) = cluster(1, with_seeds(2), 2);
+    c.start(&names[0]);
+    c.run_for(SECOND);
+    c.freeze(&names[0]);
+    c.set_handshake_time(1_000 * SECOND);
+    c.start(&names[1]);
+    assert!(c.run_until(11 * SECOND, |c| c.view(&names[1]).is_some()));
+}
+
+#[test]
+fn members_answer_any_discovery_protocol() {
+    let records = Records::new(transport_addresses(1));
+    let (mut c, names) = cluster(1, StackPlan::tcp_mping(), 3);
+    c.start(&names[0]);
+    assert_group(&mut c, &names[..1], 3);
+    c.start_with(&names[1], &with_seeds(1));
+    c.start_with(&names[2], &with_records(&records));
+    assert_group(&mut c, &names, 1);
+    assert_eq!(founders(&c), 1);
 }

@@ -11,6 +11,7 @@ crate::tests![
     slow_link_throttles_the_sender_without_loss,
     large_messages_cross_a_small_mtu_over_tcp,
     small_datagrams_cross_a_small_mtu_over_udp,
+    handshake_crosses_a_path_that_drops_large_packets,
 ];
 
 const TRANSPORTS: [&str; 2] = ["udp", "tcp"];
@@ -103,4 +104,15 @@ fn small_datagrams_cross_a_small_mtu_over_udp() {
     let world = Testbed::new("udp");
     world.mtu(5, 1400);
     send(&world, (20, 200_000), &["-DUDP.bundler.max_size=1300", "-DFRAG2.frag_size=1000"]);
+}
+
+fn handshake_crosses_a_path_that_drops_large_packets() {
+    let world = Testbed::new("tcp");
+    for host in [1, 2] {
+        world.ip(host, "link set eth0 gso_max_segs 1");
+        world.drop_incoming(host, "meta length > 1000");
+    }
+    let mut first = world.member(1, "chat", "A", &[]);
+    await_view(&mut first, &["A"]);
+    await_view(&mut world.member(2, "chat", "B", &[]), &["A", "B"]);
 }

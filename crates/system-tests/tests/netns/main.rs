@@ -6,6 +6,7 @@
 //! dnsmasq, and a kernel with namespaces, bridges and tbf. They run one at a time because they
 //! compete for CPU.
 
+mod addresses;
 mod churn;
 mod firewalls;
 mod flood;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
     let is_requested = arguments.ignored || arguments.include_ignored;
     let all = [
         links::tests(),
+        addresses::tests(),
         partitions::tests(),
         transfers::tests(),
         firewalls::tests(),

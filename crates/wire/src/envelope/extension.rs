@@ -211,6 +211,13 @@ pub enum Extension {
     Session(Box<SessionFrame>),
     /// On a LEAVE_REQ: the sender has given up on messages that its subscribers may lack.
     MessagesAbandoned,
+    /// To an excluded member: the other end of its failed link is still in the group.
+    StillMember {
+        /// The other end.
+        member: Uuid,
+        /// The number of the sender's view, which has that member and lacks the receiver.
+        view: u64,
+    },
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]
     Unreadable(Box<[u8]>),

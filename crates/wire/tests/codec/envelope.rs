@@ -104,6 +104,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         ),
         (super::session::extension(FrameKind::Ping), "31 07 01 ac02 06"),
         (Extension::MessagesAbandoned, "32"),
+        (Extension::StillMember { member: MEMBER, view: 9 }, "33 M 09"),
     ]
 }
 

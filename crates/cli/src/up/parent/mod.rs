@@ -98,11 +98,13 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
     let (reports, mut report_rx) = mpsc::channel(1024);
     let config = join::local_config("up", a.transport, &a.stack)?;
     let transport = match config.transport() {
-        Some("UDP") => Transport::Udp,
-        Some("TCP") => Transport::Tcp,
-        Some(_) | None => Transport::Inproc,
+        Some("UDP") => Some(Transport::Udp),
+        // Multicast discovery needs no hosts.
+        Some("TCP") if !config.protocols().contains(&"TCPPING") => None,
+        Some("TCP") => Some(Transport::Tcp),
+        Some(_) | None => Some(Transport::Inproc),
     };
-    let hosts = if transport == Transport::Tcp { tcp_hosts(a, &config) } else { Vec::new() };
+    let hosts = if transport == Some(Transport::Tcp) { tcp_hosts(a, &config) } else { Vec::new() };
     let timers = shortened_timers(&config, &a.stack.define);
     if json {
         output::object("timers", json!({"shortened": timers}));
@@ -160,12 +162,12 @@ fn shortened_timers(config: &Config, define: &[String]) -> Vec<&'static str> {
 }
 
 /// Returns the `-D` settings for the members. The user's settings come last and take precedence.
-fn settings(transport: Transport, timers: &[&str], define: &[String]) -> Vec<String> {
+fn settings(transport: Option<Transport>, timers: &[&str], define: &[String]) -> Vec<String> {
     let local = match transport {
         // The discovery addresses are on loopback, as are the default ones of other commands.
-        Transport::Tcp => Some("TCP.bind_addr=127.0.0.1"),
+        Some(Transport::Tcp) => Some("TCP.bind_addr=127.0.0.1"),
         // Other commands find the members only if both choose their address by the same rules.
-        Transport::Udp | Transport::Inproc => None,
+        None | Some(Transport::Udp | Transport::Inproc) => None,
     };
     let own = local.into_iter().chain(timers.iter().copied());
     own.map(str::to_owned).chain(define.iter().cloned()).collect()

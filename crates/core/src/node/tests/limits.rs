@@ -146,7 +146,14 @@ fn frame(route: Route, payloads: &[usize]) -> OutFrame {
         m.into()
     });
     let cluster = Bytes::from_static(b"test");
-    OutFrame { route, dest: None, src: id(1), cluster, messages: messages.collect() }
+    OutFrame {
+        route,
+        dest: None,
+        src: id(1),
+        cluster,
+        messages: messages.collect(),
+        padding_limit: None,
+    }
 }
 
 #[test]

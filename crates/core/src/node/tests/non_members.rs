@@ -74,7 +74,14 @@ impl Victim {
         let messages = [crate::wire::Message::default().into()].into();
         self.node.perform(
             self.now,
-            NetOp::Frame(OutFrame { route, dest: None, src, cluster, messages }),
+            NetOp::Frame(OutFrame {
+                route,
+                dest: None,
+                src,
+                cluster,
+                messages,
+                padding_limit: None,
+            }),
         );
     }
 

@@ -56,6 +56,7 @@ impl Protocol for StubTransport {
             None => Route::Peers(self.peers.clone()),
         };
         cx.net(NetOp::Frame(OutFrame {
+            padding_limit: None,
             route,
             dest: m.dest.clone(),
             src: cx.local(),

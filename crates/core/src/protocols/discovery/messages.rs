@@ -203,8 +203,8 @@ impl Discovery {
     /// far as discovery has not.
     ///
     /// With `send_cache_on_join` that covers all of them (JGroups
-    /// `Discovery.disseminateDiscoveryResponse`). If requests reach all members, it covers only those
-    /// that do not respond to a joiner.
+    /// `Discovery.disseminateDiscoveryResponse`), and with MPING all rgroups members. With PING, it covers
+    /// only those that do not respond to a joiner.
     pub(super) fn introduce(&mut self, old: &[Uuid], view: &ViewChange, cx: &mut Cx<'_>) {
         // Among rgroups members, the addresses have preceded a merged view.
         if old.is_empty()
@@ -221,6 +221,12 @@ impl Discovery {
         if matches!(&self.kind, DiscoveryKind::TcpPing(c) if c.send_cache_on_join) {
             self.share(&remaining, &joiners, cx);
             self.share(&joiners, &members, cx);
+        } else if matches!(self.kind, DiscoveryKind::Mping(_)) {
+            // A joiner may have used another discovery protocol, whose requests reach only a few members.
+            let to_rgroups =
+                |all: &[Uuid]| all.iter().copied().filter(|m| is_rgroups(*m)).collect::<Vec<_>>();
+            self.share(&to_rgroups(&remaining), &joiners, cx);
+            self.share(&to_rgroups(&joiners), &members, cx);
         } else if self.requests_reach_all() && view.reunited.is_empty() {
             joiners.retain(|m| is_rgroups(*m));
             self.share(&joiners, old.get(MAX_RESPONDERS..).unwrap_or_default(), cx);

@@ -11,6 +11,7 @@
 //! whereas [`address_lookup`] asks the group for the address of a known UUID.
 //!
 //! A stack may have several discovery layers. All of them search, and GMS combines their results.
+//! The highest one also handles the messages of rgroups members that use any other discovery protocol.
 
 mod address_lookup;
 mod config;
@@ -313,8 +314,21 @@ impl Discovery {
         self.note_found(found, source, cx);
     }
 
-    fn receive(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
-        let Some(Header::Ping(h)) = m.headers.get(self.id) else {
+    /// Returns the discovery header of `m`, if this layer handles it.
+    ///
+    /// A JGroups member must use the same protocol, because it would deliver the messages of any other
+    /// to its application.
+    fn header_of<'m>(&self, src: Uuid, m: &'m Message, cx: &Cx<'_>) -> Option<&'m Header> {
+        if let Some(own) = m.headers.get(self.id) {
+            return Some(own);
+        }
+        let (_, header) = m.headers.iter().find(|(_, header)| matches!(header, Header::Ping(_)))?;
+        let is_highest = cx.ask_above(|reply| Query::IsSearching(reply)).is_none();
+        (is_highest && is_rgroups(src)).then_some(header)
+    }
+
+    fn receive(&mut self, src: Uuid, m: &Message, trust: Trust, cx: &mut Cx<'_>) {
+        let Some(Header::Ping(h)) = self.header_of(src, m, cx) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         let Ok(list) = messages::payload(m) else {
@@ -325,7 +339,7 @@ impl Discovery {
             PingKind::Request if is_observer(cx.local()) => {}
             PingKind::Request => {
                 let is_multicast = m.is_multicast() && self.requests_reach_all();
-                self.on_request(src, h, &list, is_multicast, cx);
+                self.on_request(src, h, &list, is_multicast, trust, cx);
             }
             PingKind::Response => {
                 self.counters.responses += 1;
@@ -341,6 +355,7 @@ impl Discovery {
         h: &PingHeader,
         list: &[PingData],
         is_multicast: bool,
+        trust: Trust,
         cx: &mut Cx<'_>,
     ) {
         if h.cluster.as_ref() != Some(&cx.group().cluster_name) {
@@ -349,7 +364,11 @@ impl Discovery {
             cx.foreign_traffic().cluster(name, now, from);
             return cx.drop_from_peer(DropReason::WrongCluster, Some(src));
         }
-        let source = if h.initial { Source::JoinRequest } else { Source::OtherRequest };
+        let source = match trust {
+            Trust::Unauthenticated => Source::UnauthenticatedRequest,
+            Trust::Trusted if h.initial => Source::JoinRequest,
+            Trust::Trusted => Source::OtherRequest,
+        };
         for data in list {
             self.record_member(src, data, source, cx);
         }
@@ -361,7 +380,9 @@ impl Discovery {
             || !is_multicast;
         let mut max_rank = self.common.max_rank_to_reply as usize;
         if h.initial && is_multicast {
-            self.storm.record(cx.now);
+            if trust == Trust::Trusted {
+                self.storm.record(cx.now);
+            }
             if max_rank == 0 && is_rgroups(src) && coordinator_describes_members(cx.group()) {
                 max_rank = MAX_RESPONDERS;
             }
@@ -371,7 +392,7 @@ impl Discovery {
         // An rgroups member that looks for other groups needs no response from its own.
         let is_from_own_group =
             !h.initial && wanted.is_none() && is_rgroups(src) && cx.is_member(src);
-        let is_hidden = h.initial && cx.group().is_joining_suspended;
+        let is_hidden = h.initial && cx.group().avoids_joiners();
         if !addressed || ranked_out || is_hidden || is_from_own_group && self.requests_reach_all() {
             return;
         }
@@ -431,6 +452,16 @@ enum Source {
     /// A request from a member that has already joined. Its description is not used in a joiner's
     /// result, because a request always describes its sender as not yet joined.
     OtherRequest,
+    /// A request that any host may have sent. It gets a response, but has no effect on a search.
+    UnauthenticatedRequest,
+}
+
+/// Whether a message is as well authenticated as those of the transport.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trust {
+    Trusted,
+    /// See [`Group::has_untrusted_sockets`].
+    Unauthenticated,
 }
 
 impl Protocol for Discovery {
@@ -469,9 +500,9 @@ impl Protocol for Discovery {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let (src, id) = (batch.src, self.id);
+        let src = batch.src;
         batch.retain(|m| {
-            let is_discovery = m.headers.get(id).is_some();
+            let is_discovery = self.header_of(src, m, cx).is_some();
             let is_query =
                 is_observer(src) && m.headers.by_owner().any(|(id, _)| id == ProtId::MERGE3);
             if !is_discovery && !is_query {
@@ -482,7 +513,7 @@ impl Protocol for Discovery {
             } else if is_query {
                 self.responder.receive(src, m, cx);
             } else if src != cx.local() {
-                self.receive(src, m, cx);
+                self.receive(src, m, Trust::Trusted, cx);
             }
             false
         });
@@ -550,10 +581,13 @@ impl Protocol for Discovery {
             cx.drop_from_peer(DropReason::NotConnected, Some(src));
         } else if matches!(header, Some(Header::Ping(h)) if h.kind == PingKind::Request) {
             let request = request.into();
-            if cx.group().has_untrusted_sockets && contradicts_known_address(src, &request, cx) {
-                return cx.drop_from_peer(DropReason::BadSender, Some(src));
+            if !cx.group().has_untrusted_sockets {
+                self.receive(src, &request, Trust::Trusted, cx);
+            } else if contradicts_known_address(src, &request, cx) {
+                cx.drop_from_peer(DropReason::BadSender, Some(src));
+            } else {
+                self.receive(src, &request, Trust::Unauthenticated, cx);
             }
-            self.receive(src, &request, cx);
         } else {
             // Responses must arrive through the transport, which checks their cluster name.
             cx.drop_from_peer(DropReason::Malformed, Some(src));

@@ -11,7 +11,7 @@ use super::seeds::SAMPLE_SIZE;
 use super::{Discovery, JOIN_RETRY, JOIN_TIMEOUT, MAX_FOUND, Role, Source};
 use crate::stack::query::SearchStatus;
 use crate::types::capabilities::{is_observer, is_rgroups};
-use crate::{Cx, Dir, DiscoveryEvent, Duration, Found, Purpose, Uuid, VecMap};
+use crate::{Cx, Dir, DiscoveryEvent, Duration, Found, Purpose, Time, Uuid, VecMap};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -20,12 +20,17 @@ use core::net::SocketAddr;
 /// succeeds, so the joiner does not form a second group beside an existing one.
 const TICKS: u32 = 8;
 
+/// The longest that handshakes with seeds can prolong a search, as a multiple of `join_wait`. A paused
+/// process, or a proxy in front of a dead one, accepts a connection and never completes its handshake.
+const MAX_HANDSHAKE_WAITS: u32 = 5;
+
 /// Maximum number of hints that are followed per tick, and of joiners that are kept for hints.
 pub(super) const MAX_HINTS: usize = 4;
 
 /// A running search.
 #[derive(Debug, Default)]
 pub(super) struct Search {
+    started: Time,
     /// The members searched for, or `None` for all.
     wanted: Option<Vec<Uuid>>,
     found: VecMap<Uuid, Found>,
@@ -48,7 +53,7 @@ pub(super) struct Search {
 impl Discovery {
     pub(super) fn start_search(&mut self, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let unasked = self.seeds.by_preference(cx.rng()).into();
-        self.search = Some(Search { wanted, unasked, ..Search::default() });
+        self.search = Some(Search { started: cx.now, wanted, unasked, ..Search::default() });
         let has_recipients = self.requests_reach_all() || self.seeds.len() > 0;
         if has_recipients || self.awaits_lookup() {
             cx.arm(JOIN_TIMEOUT, cx.now + self.common.join_wait);
@@ -88,8 +93,10 @@ impl Discovery {
     pub(super) fn search_tick(&mut self, cx: &mut Cx<'_>) {
         let multicasts = self.requests_reach_all();
         let founder = self.recent_joiners(cx).next().filter(|m| *m < cx.local());
+        self.await_handshakes(cx);
         let Some(search) = &mut self.search else { return };
-        if multicasts && search.responded {
+        // Unauthenticated requests reveal no joiner, so one that starts later must be asked.
+        if multicasts && search.responded && !cx.group().has_untrusted_sockets {
             return;
         }
         cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / TICKS);
@@ -130,6 +137,22 @@ impl Discovery {
             let wanted = search.wanted.clone();
             self.request(Recipient::Seed(at), wanted.as_deref(), true, cx);
         }
+    }
+
+    /// Extends the search while a connection to a seed is in its TLS handshake, because that seed has not
+    /// seen the request yet. Returns whether the search lasts beyond this instant for that reason.
+    fn await_handshakes(&mut self, cx: &mut Cx<'_>) -> bool {
+        let Some(search) = &mut self.search else { return false };
+        let limit = search.started + self.common.join_wait * MAX_HANDSHAKE_WAITS;
+        if cx.now >= limit || !cx.handshakes().iter().any(|at| self.seeds.contains(*at)) {
+            return false;
+        }
+        let until = limit.min(cx.now + self.common.join_wait / 2);
+        if cx.armed(JOIN_TIMEOUT) < Some(until) {
+            search.is_extended = true;
+            cx.arm(JOIN_TIMEOUT, until);
+        }
+        true
     }
 
     fn follow_hint(&mut self, member: Uuid, cx: &mut Cx<'_>) {
@@ -182,6 +205,9 @@ impl Discovery {
     /// Ends the search. During a storm, one that has found no group first asks again, because the
     /// messages of a lower joiner may be delayed.
     pub(super) fn on_search_timeout(&mut self, cx: &mut Cx<'_>) {
+        if self.await_handshakes(cx) {
+            return;
+        }
         if self.storm.is_active(cx.now)
             && let Some(search) = self.search.as_mut().filter(|search| !search.is_extended)
             && search.found.values().all(|found| !found.server)
@@ -218,6 +244,9 @@ impl Discovery {
     /// Adds a member to the result of the search, if one is running.
     pub(super) fn note_found(&mut self, found: Found, source: Source, cx: &mut Cx<'_>) {
         let member = found.member;
+        if source == Source::UnauthenticatedRequest {
+            return;
+        }
         if source == Source::OtherRequest {
             // A group without seeds can be found only through its own search for them.
             if is_rgroups(member) {

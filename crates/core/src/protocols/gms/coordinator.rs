@@ -61,7 +61,7 @@ impl Gms {
         if joiner != Some(src) {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        if !self.is_acting_coordinator(cx.local()) || cx.group().is_joining_suspended {
+        if !self.is_acting_coordinator(cx.local()) || cx.group().avoids_joiners() {
             // The joiner will retry with the coordinator that its next discovery finds.
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }

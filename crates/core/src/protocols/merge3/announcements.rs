@@ -26,7 +26,7 @@ impl Merge3 {
     /// Announces the view id by multicast, or to the non-members that discovery finds.
     #[cold]
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>) {
-        if cx.group().view.is_none() || cx.group().is_merging_suspended {
+        if cx.group().view.is_none() || cx.group().avoids_merges() {
             return;
         }
         if self.config.multicast {
@@ -92,7 +92,7 @@ impl Merge3 {
     }
 
     pub(super) fn send_info(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        if to != cx.local() && !cx.group().is_merging_suspended {
+        if to != cx.local() && !cx.group().avoids_merges() {
             self.announced += 1;
             cx.send_down(message(Some(to.into()), own_info(cx), Body::Empty));
         }

@@ -16,7 +16,7 @@
 //!   heartbeat reveals a healed network.
 //! - The coordinator keeps announcing its view to lost members ([`lost_member_probe`]).
 //!
-//! While [merging is suspended](crate::Group::is_merging_suspended), the member neither reveals nor
+//! While [merging is suspended](crate::Group::avoids_merges), the member neither reveals nor
 //! compares views. Refusing the merge instead would block the other groups if it were their leader.
 //!
 //! MERGE3 never changes a view. It discards all announced view ids at each check and each view
@@ -154,7 +154,7 @@ impl Merge3 {
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 }
             }
-            Merge3Header::ViewRequest if cx.group().is_merging_suspended => {}
+            Merge3Header::ViewRequest if cx.group().avoids_merges() => {}
             Merge3Header::ViewRequest => {
                 if let Some(view) = cx.group().view.clone() {
                     let dest = Some(src.into());
@@ -216,7 +216,7 @@ impl Merge3 {
             by_view.entry(*id).or_insert(*m);
         }
         by_view.entry(own.id).or_insert(local);
-        if by_view.len() < 2 || self.round.is_some() || cx.group().is_merging_suspended {
+        if by_view.len() < 2 || self.round.is_some() || cx.group().avoids_merges() {
             return;
         }
         // For each view id, request the full view from both its creator and one member that

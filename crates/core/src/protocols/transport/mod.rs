@@ -409,7 +409,9 @@ impl Protocol for Transport {
         }
         match ev {
             NetEvent::Frame { frame, from } => self.receive(frame, from, cx),
-            NetEvent::Run { start, payloads, from } => self.receive_run(start, payloads, from, cx),
+            NetEvent::Run { start, payloads, from, packets } => {
+                self.receive_run(start, payloads, from, packets, cx)
+            }
             NetEvent::Foreign { packet, from } => self.receive_foreign(packet, from, cx),
             NetEvent::Undecodable { error, from } => cx.drop_undecodable(error, from),
             NetEvent::ConnectionRefused(at) => {

@@ -5,7 +5,7 @@
 use super::bundler::{ClosedFrame, Content, Target};
 use super::frame_writer;
 use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
-use crate::wire::{self, Address};
+use crate::wire::{self, Address, Body, Header};
 use crate::{Cx, Message, Priority};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -35,13 +35,20 @@ impl Packet {
 
     /// Passes the packet to the network.
     pub(super) fn emit(self, cx: &mut Cx<'_>) {
+        self.emit_padded(None, cx);
+    }
+
+    /// Like [`Packet::emit`], with an [`OutFrame::padding_limit`].
+    pub(super) fn emit_padded(self, padding_limit: Option<usize>, cx: &mut Cx<'_>) {
         let Packet { route, frame: ClosedFrame { dest, content, .. } } = self;
         cx.net(match content {
             Content::Messages(messages) => {
                 let (src, cluster) = (cx.local(), cx.group().cluster.clone());
-                NetOp::Frame(OutFrame { route, dest, src, cluster, messages })
+                NetOp::Frame(OutFrame { route, dest, src, cluster, messages, padding_limit })
             }
-            Content::Run(start, payloads) => NetOp::Run(OutRun { route, start, payloads }),
+            Content::Run(start, payloads) => {
+                NetOp::Run(OutRun { route, start, payloads, padding_limit })
+            }
         });
     }
 
@@ -50,6 +57,15 @@ impl Packet {
     pub(super) fn has_unreliable_data(&self) -> bool {
         let mut messages = self.frame.content.individual().iter();
         messages.any(|m| m.priority == Priority::Data && m.has(wire::Flags::NO_RELIABILITY))
+    }
+
+    /// Returns whether a receiver can tell the messages from padding. It infers the length of a
+    /// [foreign](wire::foreign) header or payload from the end of the packet.
+    pub(super) fn can_be_padded(&self) -> bool {
+        self.frame.content.individual().iter().all(|m| {
+            matches!(m.body, Body::Bytes(_) | Body::Fragment(_) | Body::Empty)
+                && !m.headers.iter().any(|(_, header)| matches!(header, Header::Foreign(_)))
+        })
     }
 
     /// Returns the bytes of the datagram.

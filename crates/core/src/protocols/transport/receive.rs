@@ -66,7 +66,7 @@ impl Transport {
             // A socket receives its own multicasts, which were already delivered by loopback.
             return cx.drop_from_peer(DropReason::OwnMulticast, None);
         }
-        self.count_packet(from, frame.multicast);
+        self.count_packets(from, frame.multicast, 1);
         self.receive_messages(frame, from, true, cx);
     }
 
@@ -84,9 +84,9 @@ impl Transport {
         }
     }
 
-    fn count_packet(&mut self, from: Option<SocketAddr>, multicast: bool) {
+    fn count_packets(&mut self, from: Option<SocketAddr>, multicast: bool, packets: u32) {
         if let (Some(paths), Some(from)) = (&mut self.paths, from) {
-            paths.count_received(from, multicast);
+            paths.count_received(from, multicast, packets);
         }
     }
 
@@ -147,7 +147,7 @@ impl Transport {
         }
     }
 
-    /// Handles a packet that holds a message run.
+    /// Handles a message run that has arrived in this number of `packets`.
     ///
     /// A run from another member of this cluster is passed up as a whole. Any other run (this
     /// member's own, or one from another cluster) is split into messages and takes the normal
@@ -158,6 +158,7 @@ impl Transport {
         start: RunStart,
         payloads: Payloads,
         from: Option<SocketAddr>,
+        packets: u32,
         cx: &mut Cx<'_>,
     ) {
         let is_own_packet = from.map(without_scope) == Some(without_scope(cx.group().physical));
@@ -168,10 +169,12 @@ impl Transport {
             run.to().is_none_or(|to| to == cx.local() && cx.address_of(run.src).is_some());
         let multicast = run.is_multicast();
         if from_peer && is_routine && !is_own_packet {
-            self.count_packet(from, multicast);
+            self.count_packets(from, multicast, packets);
             self.counters.received += run.len() as u64;
             return cx.run_up(run);
         }
+        // The general path counts one packet.
+        self.count_packets(from, multicast, packets - 1);
         let messages = run.into_batch().take_all().into_iter().map(|m| m.wire).collect();
         let src = Some(Address::Uuid(start.src));
         let dest = start.dest.map(|dest| dest.member.into());

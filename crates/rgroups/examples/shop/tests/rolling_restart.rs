@@ -196,7 +196,7 @@ fn rolling_restarts_and_resizing_lose_nothing() -> Result<()> {
     }
     let mut cluster = Cluster::new(20_000 + (std::process::id() % 40) as u16 * 300)?;
     (0..3).try_for_each(|slot| cluster.start(slot))?;
-    let operator = Channel::builder(Config::udp()).seeds(cluster.seeds());
+    let operator = Channel::builder(Config::default()).seeds(cluster.seeds());
     let operator = operator.bind_port(cluster.first_port + 50).store_client();
     let operator = block_on(operator.join("shop"))?;
     let stop = Arc::new(AtomicBool::new(false));

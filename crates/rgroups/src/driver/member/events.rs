@@ -179,6 +179,9 @@ impl Member {
         if self.has_stuck_reader() {
             report.not_ready.push(NotReady::ReaderStuck);
         }
+        if self.address_check.as_ref().is_some_and(|check| check.has_failed()) {
+            report.not_ready.push(NotReady::AddressUnusable);
+        }
         report
     }
 

@@ -12,6 +12,7 @@ mod invariants;
 mod ledger;
 mod stuck_readers;
 
+use super::address_check::AddressCheck;
 use super::backpressure::Backpressure;
 use super::blocked_warnings::BlockedWarnings;
 use super::budget::Budget;
@@ -146,6 +147,8 @@ pub(crate) struct Member {
     warnings: Warnings,
     blocked_warnings: BlockedWarnings,
     socket_errors: SocketErrors,
+    /// `None` if the member has no sockets.
+    address_check: Option<AddressCheck>,
     reporter: Reporter,
     /// Whether the last turn left work, so that the next one starts without waiting.
     work_remaining: bool,
@@ -203,6 +206,7 @@ impl Member {
             timer_deferral: TimerDeferral::default(),
             blocked_warnings: BlockedWarnings::default(),
             socket_errors: SocketErrors::default(),
+            address_check: None,
             reporter: Reporter::default(),
             backlog: Backlog::default(),
             work_remaining: false,
@@ -215,6 +219,11 @@ impl Member {
             #[cfg(feature = "testing")]
             ledger: ledger::Ledger::default(),
         }
+    }
+
+    /// Makes the member verify that its bind address remains usable.
+    pub(crate) fn check_address(&mut self, check: AddressCheck) {
+        self.address_check = Some(check);
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -315,6 +324,9 @@ impl Member {
     fn check_periodically(&mut self, now: Time) {
         self.next_check = now + CHECK_INTERVAL;
         self.check_readers(now);
+        if let Some(check) = &mut self.address_check {
+            check.run(now, self.node.stack().group(), self.providers.listed(), &self.shared);
+        }
         self.shared.commands.with_gate(|gate| gate.windows.repeat_probes());
         self.direct_routes.forget_idle(&self.shared.commands);
         self.backpressure.repeat_status(now, &mut self.node);
@@ -371,9 +383,7 @@ impl Member {
             self.providers.receive(&self.shared, now, &mut self.received);
         }
         let (had_input, volume) = (self.received.iter().any(is_from_peer), self.volume());
-        for ev in self.received.drain(..) {
-            self.node.receive(now, ev);
-        }
+        self.node.receive_all(now, self.received.drain(..), self.net.take_input_delay());
         // Pass the stack's notices to services before taking requests from the command queue. A
         // reply that a service queues immediately is then sent in this turn.
         let mut woken_tasks = 0;

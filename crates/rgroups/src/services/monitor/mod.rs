@@ -88,8 +88,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Returns whether the member's event loop runs, and no reader is [stuck](NotReady::ReaderStuck).
-    /// If not, restart the process. Liveness does not depend on other members, so a partition or a
+    /// Returns whether the member's event loop runs, its [address is usable](NotReady::AddressUnusable),
+    /// and no reader is [stuck](NotReady::ReaderStuck). If not, restart the process. Liveness does not depend on other members, so a partition or a
     /// lost quorum causes no restarts.
     pub fn is_live(&self) -> bool {
         self.is_live

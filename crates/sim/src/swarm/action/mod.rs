@@ -32,6 +32,7 @@ impl Action {
             | Action::Consumption(n, _)
             | Action::Reset(n)
             | Action::Proxy(n, _)
+            | Action::SmallMtu(n, _)
             | Action::ForeignTraffic(n, _)
             | Action::Send(n, _)
             | Action::Flush(n, _)
@@ -44,7 +45,12 @@ impl Action {
             | Action::Publish(n, ..)
             | Action::FetchState(n, ..)
             | Action::SetStatePolicy(n, _) => Some(n),
-            Action::Partition(_) | Action::BlockLink(..) | Action::Heal | Action::Await(..) => None,
+            Action::Partition(_)
+            | Action::BlockLink(..)
+            | Action::Heal
+            | Action::Await(..)
+            | Action::MulticastDown(_)
+            | Action::HandshakeTime(_) => None,
         }
     }
 }
@@ -78,6 +84,10 @@ impl fmt::Display for Action {
                 let named = Proxy::ALL.iter().find(|(p, _)| p == proxy);
                 write!(f, "proxy {n} {}", named.map_or("", |(_, name)| name))
             }
+            Action::MulticastDown(true) => f.write_str("multicast off"),
+            Action::MulticastDown(false) => f.write_str("multicast on"),
+            Action::SmallMtu(n, limit) => write!(f, "mtu {n} {limit}"),
+            Action::HandshakeTime(time) => write!(f, "handshakes {}", Seconds(*time)),
             Action::ForeignTraffic(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
             Action::Flush(n, None) => write!(f, "flush {n}"),

@@ -22,6 +22,10 @@ impl Action {
         match verb {
             "heal" => return Ok(Action::Heal),
             "await" => return Ok(Action::Await(one_of(w, &Trigger::ALL)?, after(w, "within")?)),
+            "multicast" => {
+                return Ok(Action::MulticastDown(one_of(w, &[(true, "off"), (false, "on")])?));
+            }
+            "handshakes" => return Ok(Action::HandshakeTime(time(w)?)),
             "cut" => return Ok(cut(&w.rest())),
             _ => {}
         }
@@ -37,6 +41,7 @@ impl Action {
             "resume" => Action::Resume(n),
             "reset" => Action::Reset(n),
             "proxy" => Action::Proxy(n, one_of(w, &Proxy::ALL)?),
+            "mtu" => Action::SmallMtu(n, w.number("the size")?),
             "slow" => Action::Slow(n, time(w)?),
             "garbage" => Action::ForeignTraffic(n, w.number("the count")?),
             "consume" if w.next_if("on") => Action::Consumption(n, Consumption::Unlimited),

@@ -7,6 +7,7 @@
 
 mod bursts;
 mod cascades;
+mod path_faults;
 mod proxies;
 mod second_faults;
 mod shared;
@@ -86,6 +87,12 @@ pub enum Action {
     Reset(String),
     /// Starts or stops the proxy of the node's host.
     Proxy(String, Proxy),
+    /// Stops (`true`) or restores IP multicast.
+    MulticastDown(bool),
+    /// Drops the node's TCP segments above this many bytes, until all faults end.
+    SmallMtu(String, usize),
+    /// Sets the time that the handshakes of new connections take.
+    HandshakeTime(Duration),
     /// Sends the node random bytes this many times, and a packet from another cluster.
     ForeignTraffic(String, u32),
     /// Sends a message.
@@ -239,6 +246,10 @@ impl Configuration {
         if run_spec.topics {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0070);
             draw.topics(stack_params.max_credits);
+        }
+        if run_spec.path_faults {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0080);
+            draw.path_faults(run_spec.profile, stack_params.transport);
         }
         let mut link = link;
         if run_spec.ethernet && stack_params.transport != super::Transport::InProcess {

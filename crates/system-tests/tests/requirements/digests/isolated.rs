@@ -57,6 +57,7 @@ impl Protocol for NetworkStub {
             cx.loopback(m.clone());
         }
         cx.net(NetOp::Frame(OutFrame {
+            padding_limit: None,
             route: Route::Multicast,
             dest: m.dest.clone(),
             src: local,

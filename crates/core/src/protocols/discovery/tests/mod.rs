@@ -559,3 +559,19 @@ fn untrusted_request_cannot_change_a_known_address() {
         assert_eq!(s.stack.group().addresses.physical(id(2)), Some(at(2)));
     }
 }
+
+#[test]
+fn only_authenticated_requests_are_joiners() {
+    for (has_untrusted_sockets, joiners) in [(false, &[id(2)][..]), (true, &[])] {
+        let mut s = member(3, Discovery::new(MpingConfig::default()));
+        s.stack.inner.group.has_untrusted_sockets = has_untrusted_sockets;
+        join(&mut s);
+        let cluster = Some(s.stack.group().cluster_name.clone());
+        let header = PingHeader { kind: PingKind::Request, cluster, initial: true };
+        let mut request = message(wire::ProtId::MPING, header, &[data(2, false, false)]);
+        request.src = Some(id(2).into());
+        s.stack.receive(s.now, NetEvent::Discovery(request));
+        s.run(MpingConfig::default().join_wait + ms(1));
+        assert_eq!(found(&s), [(Purpose::Join, joiners.to_vec())]);
+    }
+}

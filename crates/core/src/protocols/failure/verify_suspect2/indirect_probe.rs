@@ -4,6 +4,7 @@
 //! A helper sends `AreYouDead` to the suspect on behalf of the requester and reports a response,
 //! which shows that only the path between the requester and the suspect has failed.
 
+use super::failed_link::report_membership;
 use super::{VerifySuspect2, probe};
 use crate::types::capabilities;
 use crate::wire::{Extension, Message};
@@ -38,14 +39,18 @@ impl VerifySuspect2 {
             && !cx.group().is_being_removed(m)
     }
 
-    /// Requests an indirect probe from the next members after the suspect that have the capability
-    /// and are not suspected themselves. Returns these helpers.
-    pub(super) fn probe_indirectly(&self, suspect: Uuid, cx: &mut Cx<'_>) -> Vec<Uuid> {
+    /// Returns the next members after the suspect that have the capability and are not suspected
+    /// themselves.
+    pub(super) fn helpers_for(&self, suspect: Uuid, cx: &Cx<'_>) -> Vec<Uuid> {
         let Some(rank) = cx.group().rank(suspect) else { return Vec::new() };
         let (before, after) = cx.group().members().split_at(rank);
         let candidates = after[1..].iter().chain(before).copied();
-        let helpers: Vec<Uuid> =
-            candidates.filter(|m| self.can_help(*m, cx)).take(HELPERS).collect();
+        candidates.filter(|m| self.can_help(*m, cx)).take(HELPERS).collect()
+    }
+
+    /// Requests an indirect probe from the [helpers](Self::helpers_for), and returns them.
+    pub(super) fn probe_indirectly(&self, suspect: Uuid, cx: &mut Cx<'_>) -> Vec<Uuid> {
+        let helpers = self.helpers_for(suspect, cx);
         for helper in &helpers {
             cx.send_urgent(Message::of_extension(*helper, Extension::ProbeSuspect(suspect)));
         }
@@ -58,9 +63,16 @@ impl VerifySuspect2 {
             return cx.send_urgent(Message::of_extension(src, Extension::PaddedProbeAck));
         }
         if *extension == Extension::PaddedProbeAck {
+            self.on_link_recovered(src, cx);
             return self.on_padded_probe_acknowledged(src);
         }
+        if let Extension::StillMember { member, view } = *extension {
+            return self.on_still_member(member, view, src, cx);
+        }
         if !cx.is_member(src) {
+            if let Extension::ProbeSuspect(peer) = *extension {
+                return report_membership(peer, src, cx);
+            }
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
         match *extension {

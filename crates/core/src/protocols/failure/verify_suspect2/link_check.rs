@@ -3,7 +3,9 @@
 //! The coordinator sees nothing wrong in that case, but neither member can get credit or
 //! acknowledgements from the other, which in time blocks the whole group. A member that receives
 //! nothing from a peer, or waits for its credit, therefore probes it and then asks others to. If
-//! the peer keeps responding to them, the member has one of the two removed from the view.
+//! the peer keeps responding to them, the member has one of the two removed from the view. A member
+//! with several failed links goes first, because its removal resolves all of them. Rapid also removes the
+//! member that most others cannot reach (Suresh et al., 2018).
 //!
 //! A broken TCP connection also starts a check. On a path with a small MTU, each new connection
 //! carries small packets until the first large one stalls it. Such a check therefore ends only when
@@ -26,6 +28,9 @@ use core::time::Duration;
 /// it has itself removed. Both ends may see the failure, so the older one waits one timeout less
 /// in the first case and one more in the second; then only one of them is removed.
 const TIMEOUTS_TO_REMOVE: (u32, u32) = (5, 7);
+/// The number of timeouts after which a member with several failed links has itself removed. It waits one
+/// more if it is older than the peer, in case both have several.
+const TIMEOUTS_WITH_SEVERAL_LINKS: u32 = 4;
 /// The number of timeouts after which the helpers get padded probes. If the fault is local, these stall
 /// the connections on which this member answers the peer's indirect probes.
 const TIMEOUTS_TO_LOCATE: u32 = 2;
@@ -201,14 +206,41 @@ impl VerifySuspect2 {
     pub(super) fn on_alive_elsewhere(&mut self, peer: Uuid, witness: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         check.alive_since.get_or_insert(cx.running_time());
-        let earlier = check.removed;
+        let (earlier, since) = (check.removed, check.since);
+        self.note_failed_link(peer, witness, since, cx);
         if let Some(removed) = earlier.or_else(|| self.choose_removal(peer, cx)) {
             self.request_removal(removed, peer, witness, cx);
         }
     }
 
-    /// Requests the removal of one end of the link to `peer`. If `peer` is the member that must act,
-    /// the request goes to `relay`.
+    /// Has this member removed if it is the coordinator, and would otherwise exclude several members that
+    /// are alive. `peer` is one of them, and has been suspected since `since`.
+    pub(super) fn step_down_if_worst_connected(
+        &mut self,
+        peer: Uuid,
+        witness: Uuid,
+        since: Time,
+        cx: &mut Cx<'_>,
+    ) {
+        let local = cx.local();
+        let wait = self.config.timeout * (TIMEOUTS_WITH_SEVERAL_LINKS + 1);
+        let steps_down = cx.group().is_coordinator()
+            && remover_of(local, cx).is_some_and(is_rgroups)
+            && self.suspects.values().filter(|s| s.is_alive_elsewhere).count() > 1
+            && cx.running_time().since(since) >= wait;
+        if !steps_down {
+            return;
+        }
+        let view = cx.group().view.as_ref().map(|view| view.id);
+        if core::mem::replace(&mut self.stepped_down_in, view) != view {
+            let notice = NetworkNotice::LinkFailed { member: peer, removed: local };
+            cx.notify_app(AppEvent::Network(notice));
+        }
+        cx.send_down(Message::of_extension(witness, Extension::RemoveMember(local)));
+    }
+
+    /// Requests the removal of one end of the link to `peer`. If this member cannot reach the member that
+    /// must act, the request goes to `relay`.
     fn request_removal(&mut self, removed: Uuid, peer: Uuid, relay: Uuid, cx: &mut Cx<'_>) {
         let Some(check) = self.link_checks.get_mut(&peer) else { return };
         let (earlier, connection) = (check.removed.replace(removed), check.connection);
@@ -225,7 +257,13 @@ impl VerifySuspect2 {
         // next report repeats it.
         match remover_of(removed, cx) {
             Some(coordinator) if is_rgroups(coordinator) => {
-                let to = if coordinator == peer { relay } else { coordinator };
+                let is_unreachable = coordinator == peer
+                    || removed == cx.local()
+                        && self
+                            .link_checks
+                            .get(&coordinator)
+                            .is_some_and(|c| c.alive_since.is_some());
+                let to = if is_unreachable { relay } else { coordinator };
                 cx.send_down(Message::of_extension(to, Extension::RemoveMember(removed)));
             }
             _ if earlier.is_none() => cx.raise(Dir::Up, MembershipEvent::Exclude([removed].into())),
@@ -245,14 +283,14 @@ impl VerifySuspect2 {
         let can_remove_peer = remover_of(peer, cx).is_some_and(is_rgroups);
         let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
         let (early, late) = (TIMEOUTS_TO_REMOVE.0 - is_older, TIMEOUTS_TO_REMOVE.1 + is_older);
-        // A sender stays, so that the others keep receiving its messages. With several failed links
-        // the fault is probably local.
-        let stays = is_sending && failed_links == 1 && cx.group().coordinator() != Some(peer);
+        // A sender stays, so that the others keep receiving its messages.
+        let stays = is_sending && cx.group().coordinator() != Some(peer);
         let (removed, timeouts) = match check.connection {
             Connection::FaultyAtPeer if can_remove_peer => {
                 (peer, if is_sending { early } else { late })
             }
             Connection::Replaced => (cx.local(), late),
+            _ if failed_links > 1 => (cx.local(), TIMEOUTS_WITH_SEVERAL_LINKS + is_older),
             _ if cx.group().is_coordinator() || stays && can_remove_peer => (peer, early),
             _ => (cx.local(), late),
         };
@@ -278,18 +316,17 @@ impl VerifySuspect2 {
     /// Handles the request of `by` to remove `member`. That needs no verification, because `member`
     /// is known to be alive.
     pub(super) fn on_removal_request(&mut self, member: Uuid, by: Uuid, cx: &mut Cx<'_>) {
-        // The requester cannot reach the coordinator itself.
-        let coordinator = cx.group().coordinator().filter(|c| *c != cx.local() && is_rgroups(*c));
-        if let Some(coordinator) = coordinator.filter(|c| member == by && *c != member) {
-            return cx
-                .send_down(Message::of_extension(coordinator, Extension::RemoveMember(member)));
+        // The requester cannot reach the member that must act.
+        let remover = remover_of(member, cx).filter(|m| *m != cx.local() && is_rgroups(*m));
+        if let Some(remover) = remover.filter(|_| member == by) {
+            return cx.send_down(Message::of_extension(remover, Extension::RemoveMember(member)));
         }
         let is_removed = |m| cx.group().is_being_removed(m);
         let is_current = cx.is_member(member) && !is_removed(member) && !is_removed(by);
         if remover_of(member, cx) != Some(cx.local()) || !is_current {
             return cx.drop_from_peer(DropReason::Stale, Some(by));
         }
-        self.quarantine(member, cx);
+        self.quarantine(member, by, cx);
         let why = Evidence::LinkFailed;
         cx.trace(|| Trace::Suspected { member, by, why });
         cx.raise(Dir::Up, FailureEvent::Suspect([Suspicion { member, by, why }].into()));

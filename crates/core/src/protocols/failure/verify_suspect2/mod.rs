@@ -14,11 +14,13 @@
 //!
 //! Verification also takes longer if the fault may be local or that of a proxy (module `doubt`).
 //!
-//! A member that cannot reach a peer, but is not the one to exclude it, runs a [`link_check`].
+//! A member that cannot reach a peer, but is not the one to exclude it, runs a [`link_check`]. The end
+//! that is removed stays out until its [`failed_link`] works.
 //!
 //! [monitor port]: crate::protocols::failure::fd_sock2
 
 mod doubt;
+mod failed_link;
 mod indirect_probe;
 mod link_check;
 mod quarantine;
@@ -38,6 +40,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use doubt::{Doubt, LocalHealth};
+use failed_link::{FailedLink, MAX_FAILED_LINKS};
 use indirect_probe::IndirectProbes;
 use link_check::LinkCheck;
 use quarantine::Quarantine;
@@ -92,6 +95,7 @@ const EXPIRE_LINK_CHECKS: TimerKey = TimerKey(1);
 const REPEAT_LINK_CHECKS: TimerKey = TimerKey(2);
 const PROBE_REPORTED: TimerKey = TimerKey(3);
 const PROBE_QUARANTINED: TimerKey = TimerKey(4);
+const PROBE_FAILED_LINKS: TimerKey = TimerKey(5);
 
 /// How long a suspicion is still held after all ports have refused, so that members that crashed
 /// together are excluded in one view.
@@ -113,6 +117,8 @@ struct Suspect {
     next_probe: Time,
     /// When all monitor ports of the suspect refused a connection.
     refused_at: Option<Time>,
+    /// Whether it has responded to another member.
+    is_alive_elsewhere: bool,
     doubt: Option<Doubt>,
     local_health: LocalHealth,
 }
@@ -137,10 +143,14 @@ pub struct VerifySuspect2 {
     /// The suspects that were passed up and are still in the view. This member may no longer be the
     /// one to exclude them, so they are probed until GMS can be told that they are alive.
     reported: BTreeSet<Uuid>,
+    /// The view from which this member, as the coordinator, has last asked to be removed.
+    stepped_down_in: Option<crate::ViewId>,
     /// The probes that this member runs on behalf of other members.
     helper: IndirectProbes,
     /// The members that do not respond to this one, although it does not act on suspicions.
     link_checks: VecMap<Uuid, LinkCheck>,
+    /// The links that have failed for so long that one of their ends is removed.
+    failed_links: VecMap<Uuid, FailedLink>,
     /// The members that were recently removed for a failed link.
     quarantined: VecMap<Uuid, Quarantine>,
     /// The number of suspicions that were confirmed and passed up.
@@ -190,6 +200,7 @@ impl VerifySuspect2 {
                     deadline,
                     next_probe,
                     refused_at: None,
+                    is_alive_elsewhere: false,
                     doubt: None,
                     local_health: LocalHealth::Untested,
                 },
@@ -321,6 +332,10 @@ impl VerifySuspect2 {
         self.indirect_responses += 1;
         cx.trace(|| Trace::SuspectSeenAlive { member, by });
         s.deadline = s.deadline.max((now + timeout).min(s.since + timeout * (1 + MAX_EXTENSIONS)));
+        s.is_alive_elsewhere = true;
+        let since = s.since;
+        self.note_failed_link(member, by, since, cx);
+        self.step_down_if_worst_connected(member, by, since, cx);
         self.schedule(cx);
     }
 
@@ -347,6 +362,7 @@ impl VerifySuspect2 {
                 }
                 self.on_round_trip();
                 self.on_link_response(src, cx);
+                self.on_failed_link_response(src, cx);
                 self.clear(src, cx);
                 self.notify_requesters(src, cx);
             }
@@ -376,7 +392,9 @@ impl Protocol for VerifySuspect2 {
         }
     }
 
-    fn stop(&mut self, _cx: &mut Cx<'_>) {
+    fn stop(&mut self, cx: &mut Cx<'_>) {
+        self.failed_links.clear();
+        self.publish_standing(cx);
         self.suspects.clear();
         self.reported.clear();
         self.link_checks.clear();
@@ -449,6 +467,7 @@ impl Protocol for VerifySuspect2 {
                 self.suspects.retain(|m, _| v.contains(*m));
                 self.reported.retain(|m| v.contains(*m));
                 self.update_link_checks(v);
+                self.update_failed_links(v, cx);
                 self.helper.retain(|m| v.contains(m));
                 self.schedule(cx);
             }
@@ -466,6 +485,7 @@ impl Protocol for VerifySuspect2 {
             REPEAT_LINK_CHECKS => self.repeat_link_checks(cx),
             PROBE_REPORTED => self.probe_reported(cx),
             PROBE_QUARANTINED => self.probe_quarantined(cx),
+            PROBE_FAILED_LINKS => self.probe_failed_links(cx),
             _ => self.check(cx),
         }
     }
@@ -494,6 +514,8 @@ impl Protocol for VerifySuspect2 {
         check.timer(!self.reported.is_empty(), PROBE_REPORTED, "the reported suspects");
         check.only_members(self.link_checks.keys(), "the checked links");
         check.timer(!self.quarantined.is_empty(), PROBE_QUARANTINED, "the quarantines");
+        check.timer(!self.failed_links.is_empty(), PROBE_FAILED_LINKS, "the failed links");
+        check.require(self.failed_links.len() <= MAX_FAILED_LINKS, "the failed links are bounded");
         check.timer(!self.link_checks.is_empty(), REPEAT_LINK_CHECKS, "the link checks");
         check.require(
             !self.suspects.contains_key(&check.group().local),
@@ -503,6 +525,7 @@ impl Protocol for VerifySuspect2 {
             check.empty(self.suspects.len(), "suspects");
             check.empty(self.reported.len(), "reported suspects");
             check.empty(self.link_checks.len(), "link checks");
+            check.require(!check.group().has_failed_link, "no member stays out");
         }
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! The link has probably not recovered yet, and each merge would block the senders again. Over TCP,
 //! the *quarantine* continues for as long as the member answers small probes but no padded one.
-//! The coordinator tells the other members, because a merge leader may ask any of them.
+//! The coordinator tells the other members, because a merge leader may ask any of them. It also names
+//! the other end of the link to the removed member, which then [stays out](super::failed_link) by itself.
 
+use super::failed_link::report_membership;
 use super::link_check::send_padded_probe;
 use super::{PROBE_QUARANTINED, VerifySuspect2, probe};
 use crate::types::capabilities::probes_indirectly;
@@ -24,6 +26,8 @@ const MAX_ADOPTED: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Quarantine {
+    /// The member that has requested the removal, at the member that has carried it out.
+    requester: Option<Uuid>,
     earliest_end: Time,
     /// The extended end, while no padded probe has been acknowledged.
     probed_until: Option<Time>,
@@ -40,11 +44,12 @@ impl Quarantine {
 }
 
 impl VerifySuspect2 {
-    pub(super) fn quarantine(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn quarantine(&mut self, member: Uuid, requester: Uuid, cx: &mut Cx<'_>) {
         let earliest_end = cx.now + DURATION;
         let is_tcp = cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
         let probed_until = (is_tcp && probes_indirectly(member)).then_some(earliest_end);
-        self.quarantined.insert(member, Quarantine { earliest_end, probed_until });
+        self.quarantined
+            .insert(member, Quarantine { requester: Some(requester), earliest_end, probed_until });
         announce(member, cx);
         cx.arm(PROBE_QUARANTINED, cx.now + PROBE_INTERVAL);
     }
@@ -52,8 +57,11 @@ impl VerifySuspect2 {
     /// Handles the coordinator's notice of a quarantine.
     pub(super) fn adopt_quarantine(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if self.quarantined.len() < MAX_ADOPTED || self.quarantined.contains_key(&member) {
-            let quarantine =
-                Quarantine { earliest_end: cx.now + NOTICE_VALIDITY, probed_until: None };
+            let quarantine = Quarantine {
+                requester: None,
+                earliest_end: cx.now + NOTICE_VALIDITY,
+                probed_until: None,
+            };
             self.quarantined.insert(member, quarantine);
         }
         cx.arm_if_idle(PROBE_QUARANTINED, cx.now + PROBE_INTERVAL);
@@ -64,6 +72,9 @@ impl VerifySuspect2 {
         for (member, quarantine) in &self.quarantined {
             if quarantine.probed_until.is_some() {
                 probe(self.config.id, *member, cx);
+            }
+            if let Some(requester) = quarantine.requester {
+                report_membership(requester, *member, cx);
             }
             if cx.group().is_coordinator() && cx.now + NOTICE_VALIDITY <= quarantine.end() {
                 announce(*member, cx);

@@ -69,9 +69,18 @@ impl TrafficKind {
     }
 }
 
-/// Returns the known physical addresses of `members`.
+/// Returns the known physical addresses of `members`, each once. A restarted process has the address of its
+/// predecessor, which may still be a member.
 fn addresses_of(members: &[Uuid], cx: &Cx<'_>) -> Vec<SocketAddr> {
-    members.iter().filter_map(|m| cx.address_of(*m)).collect()
+    let mut addresses = Vec::with_capacity(members.len());
+    for at in members.iter().filter_map(|m| cx.address_of(*m)) {
+        if addresses.contains(&at) {
+            cx.mark(crate::Mark::UnicastCopyToSharedAddress);
+        } else {
+            addresses.push(at);
+        }
+    }
+    addresses
 }
 
 /// The paths to all peers. A destination (`dest`) of `None` is the group.
@@ -103,8 +112,13 @@ pub(super) struct Paths {
     next_probe_repeat: Time,
     /// The number of packets that were split into segments.
     segmented: u32,
+    has_jgroups_receiver: bool,
+    /// Until this time, the network counts as the bottleneck, so no datagram is padded.
+    congested_until: Time,
     receiver: Receiver,
     congestion_events: u64,
+    /// The number of feedback probes sent.
+    probes: u64,
 }
 
 impl Paths {
@@ -205,7 +219,7 @@ impl Paths {
             Target::Physical(_) => return packet.emit(cx),
         };
         if packet.frame.content.only_has(Priority::Control) {
-            return self.emit(dest, packet, cx);
+            return self.emit(dest, packet, None, cx);
         }
         if self.queue(dest, cx).is_empty()
             && let Some(limits) = self.capacity(dest, cx)
@@ -214,7 +228,7 @@ impl Paths {
         }
         for (priority, part) in packet.split_by_priority(cx) {
             if priority == Priority::Control {
-                self.emit(dest, part, cx);
+                self.emit(dest, part, None, cx);
             } else if self.queue(dest, cx).push(part, priority) {
                 self.backlogged.extend(dest);
             } else {
@@ -241,7 +255,7 @@ impl Paths {
                 && let Some(packet) = self.queue(dest, cx).pop()
             {
                 match (dest, packet.frame.target) {
-                    (None, Target::Member(member, _)) => self.emit(Some(member), packet, cx),
+                    (None, Target::Member(member, _)) => self.emit(Some(member), packet, None, cx),
                     _ => self.emit_data(dest, packet, &limits, cx),
                 }
             }
@@ -326,7 +340,8 @@ impl Paths {
     /// Sends a packet that congestion control applies to, followed by a probe if one is due.
     fn emit_data(&mut self, dest: Option<Uuid>, packet: Packet, limits: &Limits, cx: &mut Cx<'_>) {
         let size = packet.frame.size;
-        self.emit(dest, packet, cx);
+        let padding_limit = self.padding_limit(dest, &packet, cx);
+        self.emit(dest, packet, padding_limit, cx);
         let queue = self.queue(dest, cx);
         queue.charge(size, limits, cx.now);
         if queue.unprobed_bytes() >= limits.probe_interval {
@@ -334,8 +349,32 @@ impl Paths {
         }
     }
 
+    /// Returns the length up to which a data packet may be padded. Padding spends capacity of the network
+    /// to save CPU time, so it applies only to long bursts on paths without congestion.
+    fn padding_limit(
+        &mut self,
+        dest: Option<Uuid>,
+        packet: &Packet,
+        cx: &mut Cx<'_>,
+    ) -> Option<usize> {
+        let limit = self.datagram_size()?;
+        let now = cx.now;
+        let is_padded = self.queue(dest, cx).bursts.record(now)
+            && now >= self.congested_until
+            && !self.has_jgroups_receiver
+            && dest.is_none_or(|member| cx.is_member(member))
+            && packet.can_be_padded();
+        is_padded.then_some(limit)
+    }
+
     /// Passes a packet to the network and counts it.
-    fn emit(&mut self, dest: Option<Uuid>, mut packet: Packet, cx: &mut Cx<'_>) {
+    fn emit(
+        &mut self,
+        dest: Option<Uuid>,
+        mut packet: Packet,
+        padding_limit: Option<usize>,
+        cx: &mut Cx<'_>,
+    ) {
         if self.link_size.is_some() && packet.frame.size > self.base_size {
             let is_retransmission = |m: &Message| m.priority == Priority::Retransmission;
             let after_loss = packet.frame.content.individual().iter().any(is_retransmission);
@@ -360,7 +399,7 @@ impl Paths {
                 false => Route::MulticastAndPeers(addresses_of(&self.unicast_receivers, cx)),
             };
         }
-        packet.emit(cx);
+        packet.emit_padded(padding_limit, cx);
     }
 
     /// Reports the counters and gauges.
@@ -369,6 +408,7 @@ impl Paths {
         let rtts = self.paths.values().filter_map(|p| p.rtt.smoothed());
         out("congestion_queue_bytes", queues.map(|q| q.queued_bytes() as u64).sum());
         out("congestion_events", self.congestion_events);
+        out("num_probes_sent", self.probes);
         out("min_congestion_window", self.paths.values().map(Path::window).min().unwrap_or(0));
         out("max_rtt_us", rtts.max().map_or(0, |rtt| rtt.as_micros() as u64));
         out("members_without_multicast", self.unicast_receivers.len() as u64);

@@ -156,12 +156,14 @@ impl Path {
         self.unicast_queue.limits = None;
     }
 
-    /// Handles the response to a probe. Returns whether the window was reduced.
+    /// Handles the response to a probe, which has waited for up to `input_delay` in this member's socket.
+    /// Returns whether the window was reduced.
     pub(super) fn on_response(
         &mut self,
         kind: TrafficKind,
         seq: u32,
         report: Option<Report>,
+        input_delay: Duration,
         now: Time,
     ) -> bool {
         let Some(feedback) = &mut self.feedback[kind as usize] else { return false };
@@ -173,7 +175,10 @@ impl Path {
             // The slowest responses are overtaken and give no sample, so reordering hides jitter.
             let reorders = self.loss_detector.reordering_window() > 0;
             let jitter = if reorders { self.rtt.jitter() * 2 } else { self.rtt.jitter() };
-            self.delay.on_ack(&acked, min_rtt, jitter, self.window(), now);
+            // A smaller window does not shorten the time for which a process waits for the CPU.
+            let in_sockets = input_delay + report.map_or(Duration::ZERO, |r| r.input_delay);
+            let in_network = Acked { rtt: acked.rtt.saturating_sub(in_sockets), ..acked };
+            self.delay.on_ack(&in_network, min_rtt, jitter, self.window(), now);
         }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
@@ -258,7 +263,7 @@ impl Path {
         let oldest = |kind| Some((kind, self.feedback(kind)?.oldest_probe()?));
         let oldest = TrafficKind::ALL.into_iter().filter_map(oldest).min_by_key(|(_, p)| p.at);
         if let Some((kind, probe)) = oldest {
-            self.on_response(kind, probe.seq, None, now);
+            self.on_response(kind, probe.seq, None, Duration::ZERO, now);
         }
     }
 

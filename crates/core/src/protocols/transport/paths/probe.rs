@@ -8,6 +8,7 @@ use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{self, Body, Flags, Header, ProtId};
 use crate::{Cx, Uuid};
 use bytes::Bytes;
+use core::time::Duration;
 
 const VERSION: u8 = 1;
 
@@ -72,17 +73,26 @@ pub(super) struct Report {
     pub(super) receive_window: u32,
     /// The number of members that are sending to the receiver, up to 255.
     pub(super) senders: u8,
+    /// The receiver's [input delay](Cx::input_delay). It is sent in microseconds, unless it is zero.
+    pub(super) input_delay: Duration,
 }
 
 impl Report {
     pub(super) fn encode(self) -> Body {
         let (packets, window) = (self.packets.to_be_bytes(), self.receive_window.to_be_bytes());
-        Body::bytes([&[VERSION][..], &packets, &window, &[self.senders]].concat())
+        let mut bytes = [&[VERSION][..], &packets, &window, &[self.senders]].concat();
+        let micros = u32::try_from(self.input_delay.as_micros()).unwrap_or(u32::MAX);
+        if micros > 0 {
+            bytes.extend(micros.to_be_bytes());
+        }
+        Body::bytes(bytes)
     }
 
     pub(super) fn decode(body: &Body) -> Option<Self> {
         let (packets, rest) = body.as_bytes()?.strip_prefix(&[VERSION])?.split_first_chunk()?;
+        let micros = rest.get(5..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
         Some(Self {
+            input_delay: Duration::from_micros(u32::from_be_bytes(micros).into()),
             packets: u32::from_be_bytes(*packets),
             receive_window: u32::from_be_bytes(*rest.first_chunk()?),
             senders: rest.get(4).copied().unwrap_or(1),
@@ -126,10 +136,18 @@ mod tests {
         ] {
             assert_eq!((probe.index(), Probe::from_index(index)), (index, probe));
         }
-        let report = Report { packets: 7, receive_window: 1_000_000, senders: 3 };
+        let report = Report {
+            packets: 7,
+            receive_window: 1_000_000,
+            senders: 3,
+            input_delay: Duration::ZERO,
+        };
         let body = Body::bytes(&b"\x01\x00\x00\x00\x07\x00\x0f\x42\x40"[..]);
         assert_eq!(Report::decode(&body), Some(Report { senders: 1, ..report }));
         let body = Body::bytes(&b"\x01\x00\x00\x00\x07\x00\x0f\x42\x40\x03"[..]);
+        assert_eq!((report.encode(), Report::decode(&body)), (body, Some(report)));
+        let report = Report { input_delay: Duration::from_millis(80), ..report };
+        let body = Body::bytes(&b"\x01\x00\x00\x00\x07\x00\x0f\x42\x40\x03\x00\x01\x38\x80"[..]);
         assert_eq!((report.encode(), Report::decode(&body)), (body, Some(report)));
         let segment = Segment { index: 1, count: 2, bytes: Bytes::from_static(b"\xab") };
         let body = Body::bytes(&b"\x01\x01\x02\xab"[..]);

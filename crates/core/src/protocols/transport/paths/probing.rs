@@ -26,6 +26,8 @@ const MULTICAST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between repeated multicast probes, per receiver. Every receiver answers a
 /// repetition and can cause the next one, so without a limit they multiply under congestion.
 const REPEAT_SPACING: Duration = Duration::from_millis(2);
+/// How long after the reduction of a window the network counts as the bottleneck.
+const CONGESTION_MEMORY: Duration = Duration::from_millis(500);
 /// An upper bound of the bytes that a segment's packet adds to it, without the cluster name.
 const SEGMENT_OVERHEAD: usize = 80;
 
@@ -34,6 +36,7 @@ impl Paths {
     #[cold]
     pub(super) fn probe(&mut self, dest: Option<Uuid>, cx: &mut Cx<'_>) {
         let kind = if dest.is_some() { TrafficKind::Unicast } else { TrafficKind::Multicast };
+        self.probes += 1;
         let queue = self.queue(dest, cx);
         let checkpoint = queue.next_checkpoint(cx.now);
         let previous = core::mem::replace(&mut queue.last_probe, checkpoint);
@@ -75,18 +78,19 @@ impl Paths {
             None => Some(Route::Peers(addresses_of(&self.receivers, cx))),
         };
         if let Some(route) = route {
-            self.emit(dest, Packet::single(route, request, cx), cx);
+            self.emit(dest, Packet::single(route, request, cx), None, cx);
         }
     }
 
-    /// Counts a packet that arrived from the network.
+    /// Counts packets that arrived from the network.
     pub(in crate::protocols::transport) fn count_received(
         &mut self,
         from: SocketAddr,
         multicast: bool,
+        packets: u32,
     ) {
-        self.receiver
-            .count(from, if multicast { TrafficKind::Multicast } else { TrafficKind::Unicast });
+        let kind = if multicast { TrafficKind::Multicast } else { TrafficKind::Unicast };
+        self.receiver.count(from, kind, packets);
     }
 
     /// Handles a message with a round-trip request or response. Returns a response to send, or a
@@ -130,8 +134,12 @@ impl Paths {
         self.multicast_queue.limits = None;
         match probe {
             Probe::Feedback(kind, seq) => {
-                let previous_rtt = path.rtt.smoothed();
-                let reduced = path.on_response(kind, seq, Report::decode(body), cx.now);
+                let (previous_rtt, previous_window) = (path.rtt.smoothed(), path.window());
+                let report = Report::decode(body);
+                let reduced = path.on_response(kind, seq, report, cx.input_delay(), cx.now);
+                if path.window() < previous_window {
+                    self.congested_until = cx.now + CONGESTION_MEMORY;
+                }
                 cx.mark_if(Mark::RoundTripEstimateRestarted, || {
                     path.rtt.smoothed() < previous_rtt.map(|rtt| rtt / 2)
                 });
@@ -243,6 +251,7 @@ impl Paths {
     /// assumed to match the local interface.
     pub(super) fn update_datagram_size(&mut self) {
         let Some(link_size) = self.link_size else { return };
+        self.has_jgroups_receiver = !self.receivers.iter().all(|m| is_rgroups(*m));
         let size_of = |m: &Uuid| match self.paths.get(m).and_then(|p| p.mtu.as_ref()) {
             Some(mtu) => mtu.size(),
             None if is_rgroups(*m) => self.base_size,

@@ -67,6 +67,29 @@ pub(super) struct SendQueue {
     pub(super) limits: Option<Limits>,
     /// The time at which the packets sent so far are due to have left at the pacing rate.
     paced_until: Time,
+    pub(super) bursts: Bursts,
+}
+
+/// The numbers of packets that a queue has sent in its last two turns.
+#[derive(Debug, Default)]
+pub(super) struct Bursts {
+    at: Time,
+    current: u32,
+    previous: u32,
+}
+
+impl Bursts {
+    /// The number of packets from which segmentation offload saves more than padding costs.
+    const LONG: u32 = 8;
+
+    /// Counts a packet. Returns whether its burst is long, or probably will be.
+    pub(super) fn record(&mut self, now: Time) -> bool {
+        if now != self.at {
+            *self = Self { at: now, current: 0, previous: self.current };
+        }
+        self.current = self.current.saturating_add(1);
+        self.current.max(self.previous) >= Self::LONG
+    }
 }
 
 impl SendQueue {

@@ -2,7 +2,7 @@
 //! reassembles segmented packets.
 //!
 //! A response tells the sender how many of its packets have arrived, its share of the socket's
-//! receive buffer, and the number of senders.
+//! receive buffer, the number of senders, and how long the probe may have waited in that buffer.
 
 use super::TrafficKind;
 use super::probe::{Report, Segment};
@@ -45,9 +45,9 @@ struct PartialPacket {
 }
 
 impl Receiver {
-    pub(super) fn count(&mut self, from: SocketAddr, kind: TrafficKind) {
+    pub(super) fn count(&mut self, from: SocketAddr, kind: TrafficKind, packets: u32) {
         if let Some(sender) = self.senders.get_mut(&from) {
-            sender.packets[kind as usize] = sender.packets[kind as usize].wrapping_add(1);
+            sender.packets[kind as usize] = sender.packets[kind as usize].wrapping_add(packets);
         }
     }
 
@@ -72,7 +72,8 @@ impl Receiver {
         // This member's own multicasts arrive in the same socket, so they take a share too.
         let window = cx.group().socket.receive_buffer.unwrap_or(u64::MAX) / (senders + 1);
         let receive_window = u32::try_from(window).unwrap_or(u32::MAX);
-        Report { packets, receive_window, senders: u8::try_from(senders).unwrap_or(u8::MAX) }
+        let senders = u8::try_from(senders).unwrap_or(u8::MAX);
+        Report { packets, receive_window, senders, input_delay: cx.input_delay() }
     }
 
     /// Adds a segment of the packet `number`, and returns the packet if it is complete. A segment

@@ -1,0 +1,89 @@
+//! Members with the default stack whose address or proxy is not ready, or does not last.
+
+use crate::group::{GROUP_FORMATION_TIMEOUT, Testbed, await_view};
+use rgroups_test_support::{Proc, eventually};
+use std::time::Duration;
+
+crate::tests![
+    node_exits_when_its_address_is_gone,
+    node_exits_when_discovery_lists_another_address_of_its_host,
+    joiner_waits_while_its_host_refuses_all_connections,
+];
+
+/// Exceeds two address checks and the node's next look at its health.
+const DETECTION_TIME: Duration = Duration::from_secs(16);
+
+fn start_node(world: &Testbed, host: usize, extra_args: &[&str]) -> Proc {
+    let mut node = world.start(host, &[&["node", "demo", "--voters", "1"], extra_args].concat());
+    node.find(GROUP_FORMATION_TIMEOUT, |v| v["type"] == "ready");
+    node
+}
+
+#[track_caller]
+fn assert_exits_for_its_address(node: Proc, reason: &str) {
+    let ended = node.wait(GROUP_FORMATION_TIMEOUT);
+    assert!(ended.code.is_some_and(|code| code != 0), "{ended:?}");
+    assert!(ended.stderr.contains("RG0219") && ended.stderr.contains(reason), "{ended:?}");
+}
+
+/// A link that is down is no reason for a restart.
+fn node_exits_when_its_address_is_gone() {
+    let world = Testbed::new("tcp");
+    let mut node = start_node(&world, 1, &[]);
+    world.set_host_link(1, "down");
+    assert!(!eventually(DETECTION_TIME, || !node.is_running()), "{}", node.stderr());
+    world.set_host_link(1, "up");
+    world.ip(1, "addr del 10.77.0.1/24 dev eth0");
+    world.ip(1, "addr add 10.77.0.31/24 dev eth0");
+    assert_exits_for_its_address(node, "no longer has that address");
+}
+
+fn node_exits_when_discovery_lists_another_address_of_its_host() {
+    let world = Testbed::new("tcp");
+    world.ip(1, "link add other0 up type veth peer name other1");
+    world.ip(1, "link set other1 up");
+    world.ip(1, "addr add 172.18.0.11/16 dev other0");
+    world.ip(1, "route replace default via 172.18.0.1");
+    let zone = Hosts::create(world.namespace(1));
+    let mut node = start_node(&world, 1, &["--hosts", "members.test:7800"]);
+    assert!(!eventually(DETECTION_TIME, || !node.is_running()), "{}", node.stderr());
+    zone.list("10.77.0.1");
+    assert_exits_for_its_address(node, "10.77.0.1 ");
+}
+
+/// The hosts file that `ip netns exec` mounts for one namespace.
+struct Hosts(std::path::PathBuf);
+
+impl Hosts {
+    /// Lists `members.test` on loopback, which says nothing about the bind address.
+    fn create(namespace: &str) -> Self {
+        let hosts = Self(std::path::Path::new("/etc/netns").join(namespace));
+        std::fs::create_dir_all(&hosts.0).expect("the test runs as root");
+        hosts.list("127.0.0.1");
+        hosts
+    }
+
+    fn list(&self, address: &str) {
+        std::fs::write(self.0.join("hosts"), format!("{address} members.test\n")).expect("written");
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+fn joiner_waits_while_its_host_refuses_all_connections() {
+    let world = Testbed::new("tcp");
+    let mut first = world.start(1, &["recv", "demo", "-n", "A"]);
+    await_view(&mut first, &["A"]);
+    world.nft(2, "add table ip mesh");
+    world.nft(2, "add chain ip mesh out { type nat hook output priority -100 ; }");
+    world.nft(2, "add rule ip mesh out tcp dport 7800-7999 redirect to 15001");
+    let mut joiner = world.start(2, &["recv", "demo", "-n", "B", "--hosts", "10.77.0.1:7800"]);
+    std::thread::sleep(Duration::from_secs(4));
+    world.nft(2, "delete table ip mesh");
+    await_view(&mut joiner, &["A", "B"]);
+    assert!(!joiner.stderr().contains("RG0302"), "it has founded a group: {}", joiner.stderr());
+}
