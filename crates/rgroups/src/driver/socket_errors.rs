@@ -1,4 +1,4 @@
-//! Rate-limited warnings about socket errors that persist.
+//! Rate-limited warnings about local socket errors that persist.
 
 use super::shared::Shared;
 use crate::log::log;
@@ -34,7 +34,7 @@ impl SocketErrors {
         local: SocketAddr,
         shared: &Shared,
     ) {
-        let Some(duration) = self.warning_due(error.operation, now) else {
+        let Some(duration) = self.warning_due(&error, now) else {
             return log!(debug, shared; "{error}");
         };
         log!(warn, shared, code = "RG0210";
@@ -45,10 +45,13 @@ impl SocketErrors {
     }
 
     /// Records an error. Returns for how long it has recurred, if a warning is due.
-    fn warning_due(&mut self, operation: &'static str, now: Time) -> Option<Duration> {
+    fn warning_due(&mut self, error: &SocketError, now: Time) -> Option<Duration> {
+        if !error.is_local() {
+            return None;
+        }
         self.0.retain(|_, seen| now.since(seen.last) < WARNING_INTERVAL);
         let first = Occurrences { first: now, last: now, next_warning: now + PERSISTENT_AFTER };
-        let seen = self.0.entry(operation).or_insert(first);
+        let seen = self.0.entry(error.operation).or_insert(first);
         seen.last = now;
         (now >= seen.next_warning).then(|| {
             seen.next_warning = now + WARNING_INTERVAL;
@@ -60,13 +63,55 @@ impl SocketErrors {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::NetCounters;
+    use std::io::ErrorKind;
+
+    const PEER: &str = "10.0.0.2:7800";
+
+    /// Returns the error that is logged after sends to `to` have failed with `kinds` in one turn.
+    fn error(to: &str, kinds: &[ErrorKind]) -> SocketError {
+        let mut counters = NetCounters::default();
+        for kind in kinds {
+            counters.record("send to", Some(to.parse().unwrap()), &(*kind).into());
+        }
+        counters.last_error.unwrap()
+    }
+
+    fn warns_if_repeated(error: SocketError) -> bool {
+        let mut errors = SocketErrors::default();
+        (0..5).any(|s| errors.warning_due(&error, Time::ZERO + Duration::from_secs(s)).is_some())
+    }
 
     #[test]
     fn only_recurring_errors_are_reported_once_per_interval() {
         let mut errors = SocketErrors::default();
+        let error = error(PEER, &[ErrorKind::AddrNotAvailable]);
         let mut is_due =
-            |s: &u64| errors.warning_due("send", Time::ZERO + Duration::from_secs(*s)).is_some();
+            |s: &u64| errors.warning_due(&error, Time::ZERO + Duration::from_secs(*s)).is_some();
         assert!(!is_due(&0), "a single error");
         assert_eq!((100..230).filter(&mut is_due).collect::<Vec<_>>(), [101, 161, 221]);
+    }
+
+    #[test]
+    fn local_errors_are_reported() {
+        use ErrorKind::*;
+        for kind in [AddrNotAvailable, NetworkUnreachable, NetworkDown, PermissionDenied] {
+            assert!(warns_if_repeated(error(PEER, &[kind])), "{kind}");
+        }
+        assert!(warns_if_repeated(error("239.8.8.8:45588", &[HostUnreachable])));
+    }
+
+    #[test]
+    fn remote_errors_are_not_reported() {
+        use ErrorKind::*;
+        for kind in [TimedOut, HostUnreachable, ConnectionRefused, ConnectionReset] {
+            assert!(!warns_if_repeated(error(PEER, &[kind])), "{kind}");
+        }
+    }
+
+    #[test]
+    fn remote_error_does_not_hide_a_local_one() {
+        let kinds = [ErrorKind::TimedOut, ErrorKind::AddrNotAvailable, ErrorKind::TimedOut];
+        assert!(warns_if_repeated(error(PEER, &kinds)));
     }
 }

@@ -63,7 +63,7 @@ pub(crate) struct NetCounters {
     pub(crate) system_calls: u64,
     /// Number of non-fatal socket errors.
     pub(crate) errors: u64,
-    /// The latest error that may need an operator's attention.
+    /// The latest error to log. A remote error never replaces a [local](SocketError::is_local) one.
     pub(crate) last_error: Option<SocketError>,
 }
 
@@ -78,7 +78,10 @@ impl NetCounters {
     ) {
         self.errors += 1;
         let (kind, code) = (error.kind(), error.raw_os_error());
-        self.last_error = Some(SocketError { operation, peer, kind, code });
+        let error = SocketError { operation, peer, kind, code };
+        if error.is_local() || self.last_error.is_none() {
+            self.last_error = Some(error);
+        }
     }
 }
 
@@ -89,6 +92,32 @@ pub(crate) struct SocketError {
     peer: Option<SocketAddr>,
     kind: io::ErrorKind,
     code: Option<i32>,
+}
+
+impl SocketError {
+    /// Returns whether the cause lies on this host. The other errors report the state of a peer or of
+    /// the path to it, which is the subject of failure detection.
+    pub(crate) fn is_local(&self) -> bool {
+        use io::ErrorKind as Kind;
+        // No peer responds to a multicast with an error.
+        if self.peer.is_some_and(|peer| peer.ip().is_multicast()) {
+            return true;
+        }
+        // BSD and macOS report a neighbour that does not respond to ARP in this way.
+        #[cfg(unix)]
+        if self.code == Some(libc::EHOSTDOWN) {
+            return false;
+        }
+        !matches!(
+            self.kind,
+            Kind::TimedOut
+                | Kind::HostUnreachable
+                | Kind::ConnectionRefused
+                | Kind::ConnectionReset
+                | Kind::ConnectionAborted
+                | Kind::BrokenPipe
+        )
+    }
 }
 
 impl std::fmt::Display for SocketError {

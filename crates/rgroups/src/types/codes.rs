@@ -170,7 +170,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0210",
         None,
-        "a socket operation keeps failing with an OS error",
+        "a socket operation keeps failing for a cause on this host",
         "check that the host still has the bound address and a route, and check the firewall and \
          the limit on file descriptors; restart the member if its address has changed",
     ),
