@@ -61,8 +61,10 @@ pub(super) fn observe(
     // Next to a working group, rejected traffic probably comes from another cluster.
     let kind = if views.is_empty() { Kind::Fail } else { Kind::Warn };
     for (why, traffic) in rgroups::block_on(observer.rejected()) {
-        if why != Rejection::Replayed {
-            let from = traffic.from.map_or_else(|| "a peer".to_owned(), |at| at.to_string());
+        let from = traffic.from.map_or_else(|| "a peer".to_owned(), |at| at.to_string());
+        if why == Rejection::UnknownProtocol {
+            findings.add(Finding::new(Kind::Note, "ports", format!("{from}: {}", traffic.what)));
+        } else if why != Rejection::Replayed {
             findings.add(security::mismatch(kind, &from, &traffic.what));
         }
     }

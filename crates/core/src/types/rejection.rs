@@ -34,6 +34,8 @@ pub enum Rejection {
     /// An address repeats the sealed datagrams of another host, or keeps sending sealed datagrams
     /// without responding to challenges.
     UnconfirmedSource,
+    /// A connection carries neither TLS nor the protocol of members, as that of a health probe.
+    UnknownProtocol,
 }
 
 impl Rejection {

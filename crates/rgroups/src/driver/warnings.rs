@@ -101,9 +101,14 @@ impl Warnings {
         for (text, traffic) in &log.incompatible_groups {
             lines.extend(self.update(now, Cause::IncompatibleGroup(text.clone()), traffic, &name));
         }
-        // Networks duplicate datagrams, and a group key arrives a moment after its first use.
-        let is_normal =
-            |why: &Rejection| matches!(why, Rejection::Replayed | Rejection::GroupKeyMissing);
+        // Networks duplicate datagrams, a group key arrives a moment after its first use, and health
+        // probes and port scanners connect to every listener.
+        let is_normal = |why: &Rejection| {
+            matches!(
+                why,
+                Rejection::Replayed | Rejection::GroupKeyMissing | Rejection::UnknownProtocol
+            )
+        };
         for (why, (detail, traffic)) in log.rejected.iter().filter(|(why, _)| !is_normal(why)) {
             let warning = self.update(now, Cause::Rejected(*why), traffic, &name);
             lines.extend(warning.map(|w| Warning { text: format!("{}: {detail}", w.text), ..w }));

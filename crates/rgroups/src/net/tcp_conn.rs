@@ -313,8 +313,14 @@ impl Conn {
         match (self.read_socket(chunk, copier), &mut self.layer) {
             (Read::Bytes(bytes), Layer::PlainUnchecked) if !bytes.is_empty() => {
                 self.layer = Layer::Plain;
-                stream::require_plain_text(&bytes)
-                    .map_or_else(Read::Rejected, |()| Read::Bytes(bytes))
+                let Err(rejected) = stream::require_plain_text(&bytes) else {
+                    return Read::Bytes(bytes);
+                };
+                if let (Some(socket), None) = (&self.stream, self.peer) {
+                    // The notice only tells the peer why, so it may be lost.
+                    let _ = write_slices(socket, &[IoSlice::new(stream::PLAIN_TEXT_NOTICE)]);
+                }
+                Read::Rejected(rejected)
             }
             (Read::Bytes(bytes), Layer::Tls(session)) if !bytes.is_empty() => {
                 if plaintext.capacity() < bytes.len() + MAX_TLS_RECORD {
@@ -328,10 +334,8 @@ impl Conn {
                 let _ = self.stream.as_ref().map(|stream| session.write_to(&mut NoSignal(stream)));
                 Read::Rejected(rejected)
             }
-            (end @ (Read::End | Read::Broken(_)), Layer::Tls(session))
-                if matches!(self.phase, Phase::Open) =>
-            {
-                session.explain_close().map_or(end, Read::Rejected)
+            (Read::End, Layer::Tls(session)) if session.is_unanswered() => {
+                Read::Broken(ErrorKind::UnexpectedEof.into())
             }
             (read, _) => read,
         }

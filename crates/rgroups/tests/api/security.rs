@@ -105,6 +105,42 @@ fn keyed_observer_learns_that_an_idle_member_has_no_key() {
 }
 
 #[test]
+fn closing_proxy_and_health_probes_are_not_taken_for_plain_members() {
+    warnings::start_recording();
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = common::config(Kind::Tcp);
+    let seeds = config.plan().get("TCPPING", "initial_hosts").unwrap();
+    let seeds = format!("{seeds},127.0.0.1[{}]", proxy.local_addr().unwrap().port());
+    let (accepted, connections) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for connection in proxy.incoming() {
+            // Reading the handshake first makes the close orderly.
+            let _ = connection.and_then(|mut connection| connection.read(&mut [0; 4096]));
+            let _ = accepted.send(());
+        }
+    });
+    let keyed = config.set("TCPPING", "initial_hosts", &seeds).unwrap().with_cluster_key(key());
+    let member = join(&keyed, "probed");
+    connections.recv_timeout(TIMEOUT).unwrap();
+
+    let send = |bytes: &[u8]| {
+        let mut stream = std::net::TcpStream::connect(address(&member)).unwrap();
+        std::io::Write::write_all(&mut stream, bytes).unwrap();
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        let _ = stream.read_to_end(&mut Vec::new());
+    };
+    for probe in [&b""[..], b"GET /healthz HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\x00\x01"] {
+        send(probe);
+    }
+    assert_eq!(rejected(&member), [(Rejection::UnknownProtocol, 1)].into());
+
+    send(b"bela\x29\x46\0\x07\x04");
+    eventually(|| warnings::find("probed", "RG0510"));
+    assert_eq!(rejected(&member)[&Rejection::PlainText], 1);
+    assert_eq!(warnings::codes("probed"), ["RG0510".to_owned()].into());
+}
+
+#[test]
 fn member_with_only_a_removed_key_is_excluded_and_reads_nothing() {
     for kind in [Kind::Udp, Kind::Tcp] {
         let (old, keyring) = (key(), Keyring::new(key()));

@@ -1,7 +1,7 @@
 //! Records the warnings and errors of all members of this process. A test that reads them gives its
 //! members unique names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Mutex, Once};
 use tracing::field::{Field, Visit};
@@ -63,6 +63,13 @@ pub(crate) fn all(member: &str, code: &str) -> Vec<String> {
     let warnings = WARNINGS.lock().expect("not poisoned");
     let found = warnings.iter().filter(|w| has(w, "member", member) && has(w, "code", code));
     found.filter_map(|w| w.0.get("message").cloned()).collect()
+}
+
+/// Returns the codes of all warnings that `member` has logged.
+pub(crate) fn codes(member: &str) -> BTreeSet<String> {
+    let warnings = WARNINGS.lock().expect("not poisoned");
+    let found = warnings.iter().filter(|w| w.0.get("member").is_some_and(|name| name == member));
+    found.filter_map(|w| w.0.get("code").cloned()).collect()
 }
 
 /// Waits in virtual time for a warning that is repeated every minute. Warnings are emitted by

@@ -75,8 +75,10 @@ impl Stream {
             other => other,
         };
         let length = length.map_err(|e| match e.kind() {
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
-                session.explain_close().map_or(e, denied)
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if session.is_unanswered() => {
+                let text = "the peer closed the connection instead of responding to the TLS \
+                            handshake; it has stopped, or does not use TLS";
+                io::Error::new(e.kind(), text)
             }
             _ => e,
         })?;

@@ -30,6 +30,10 @@ use std::time::Duration;
 /// The time that a peer has for its TLS handshake. A JVM that has just started needs over a second.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The response of a member without TLS to a TLS handshake. It starts with the cookie of the JGroups
+/// handshake, so that a [`Session`] rejects it as [`Rejection::PlainText`].
+pub const PLAIN_TEXT_NOTICE: &[u8] = b"bela: this member does not use TLS\n";
+
 /// Checks the first bytes of a connection that does not use TLS.
 ///
 /// # Errors

@@ -5,6 +5,7 @@ use super::{Configs, Side, cluster_key};
 use crate::{Keyring, Rejected};
 use bytes::BytesMut;
 use rgroups_core::Rejection;
+use rgroups_core::wire::tcp::COOKIE;
 use rustls::pki_types::{IpAddr, ServerName};
 use rustls::{
     AlertDescription, CertificateError, ClientConnection, Connection, Error, ServerConnection,
@@ -90,14 +91,21 @@ impl Session {
     /// more, to tell the peer why, and close the connection.
     pub fn decrypt(&mut self, mut input: &[u8], out: &mut BytesMut) -> Result<(), Rejected> {
         let is_first = !std::mem::replace(&mut self.has_received, true);
-        let is_plain_text = is_first && !matches!(input, [] | [0x15 | 0x16, ..]);
+        let not_tls = if is_first { explain_first_bytes(input) } else { None };
         while !input.is_empty() && !self.peer_closed {
             let read = self.tls.read_tls(&mut input);
             read.map_err(|e| Rejected::new(Rejection::Handshake, e.to_string()))?;
-            let state = self.tls.process_new_packets().map_err(|e| match is_plain_text {
-                true => Rejected::new(Rejection::PlainText, "the peer does not use TLS"),
-                false => self.describe(&e),
-            })?;
+            let state = match self.tls.process_new_packets() {
+                Ok(state) => state,
+                // The peer has abandoned the handshake, which says nothing about its settings.
+                Err(Error::AlertReceived(
+                    AlertDescription::CloseNotify | AlertDescription::UserCanceled,
+                )) => {
+                    self.peer_closed = true;
+                    break;
+                }
+                Err(e) => return Err(not_tls.unwrap_or_else(|| self.describe(&e))),
+            };
             self.peer_closed = state.peer_has_closed();
             self.complete_handshake()?;
             let mut reader = self.tls.reader();
@@ -114,13 +122,12 @@ impl Session {
         Ok(())
     }
 
-    /// Explains the end of the connection, if it came during the handshake without an alert. A
-    /// member that does not use TLS closes the connection in this way.
-    pub fn explain_close(&self) -> Option<Rejected> {
-        let is_ignored = matches!(self.tls, Connection::Client(_)) && !self.has_received;
-        let detail = "the peer closed the connection instead of responding to the TLS handshake; \
-                      it does not use TLS, or the path drops large packets (check the MTU)";
-        is_ignored.then(|| Rejected::new(Rejection::PlainText, detail))
+    /// Returns whether this side is a client that has received no response to its handshake.
+    ///
+    /// If the connection ends in this state, the cause is unknown. A member that stops, a proxy
+    /// without a member behind it and a JGroups member without TLS all close it in this way.
+    pub fn is_unanswered(&self) -> bool {
+        matches!(self.tls, Connection::Client(_)) && !self.has_received
     }
 
     /// Encrypts a prefix of `data` and returns its length. Returns 0 before the handshake is complete,
@@ -258,4 +265,16 @@ impl Session {
         };
         Rejected { why, detail }
     }
+}
+
+/// Returns the reason to reject a connection that starts with `bytes`, unless they may be TLS.
+fn explain_first_bytes(bytes: &[u8]) -> Option<Rejected> {
+    if matches!(bytes, [] | [0x15 | 0x16, ..]) {
+        return None;
+    }
+    if bytes.iter().zip(COOKIE).all(|(byte, expected)| byte == expected) {
+        return Some(Rejected::new(Rejection::PlainText, "the peer does not use TLS"));
+    }
+    let detail = "the peer uses neither TLS nor the protocol of members";
+    Some(Rejected::new(Rejection::UnknownProtocol, detail))
 }

@@ -113,6 +113,33 @@ fn plain_text_is_named_on_both_sides() {
     );
 }
 
+#[test]
+fn notice_of_a_plain_member_is_named() {
+    let mut client = keyed(1, &[]).session(Side::Client).unwrap();
+    let error = client.decrypt(PLAIN_TEXT_NOTICE, &mut BytesMut::new()).unwrap_err();
+    assert_eq!(error.why, Rejection::PlainText);
+}
+
+#[test]
+fn http_request_is_not_taken_for_a_plain_member() {
+    let mut server = keyed(1, &[]).session(Side::Server).unwrap();
+    let error = server.decrypt(b"GET / HTTP/1.1\r\n\r\n", &mut BytesMut::new()).unwrap_err();
+    assert_eq!(error.why, Rejection::UnknownProtocol);
+}
+
+#[test]
+fn abandoned_handshake_is_not_a_rejection() {
+    let context = keyed(1, &[]);
+    let mut sessions = [Side::Client, Side::Server].map(|side| context.session(side).unwrap());
+    sessions[0].close();
+    let mut bytes = Vec::new();
+    while sessions[0].wants_write() {
+        sessions[0].write_to(&mut bytes).unwrap();
+    }
+    assert_eq!(sessions[1].decrypt(&bytes, &mut BytesMut::new()), Ok(()));
+    assert!(sessions[1].is_peer_closed());
+}
+
 #[cfg(feature = "tls")]
 mod with_certificates {
     use super::*;
