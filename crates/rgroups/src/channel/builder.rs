@@ -43,8 +43,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const INBOUND_LIMIT: u64 = 64_000_000;
 /// Default of [`ChannelBuilder::stuck_reader_timeout`].
 const STUCK_READER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Default of [`ChannelBuilder::memory_budget`].
-const MEMORY_BUDGET: u64 = 1_000_000_000;
 
 /// Selects where a member's protocols run. See also [`ChannelBuilder::connect_pumped`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -177,7 +175,7 @@ pub struct ChannelBuilder {
     decoders: &'static [Decoder],
     inbound_limit: u64,
     stuck_reader_timeout: Option<Duration>,
-    memory_budget: u64,
+    memory_budget: Option<u64>,
 }
 
 impl ChannelBuilder {
@@ -198,7 +196,7 @@ impl ChannelBuilder {
             decoders: &[],
             inbound_limit: INBOUND_LIMIT,
             stuck_reader_timeout: Some(STUCK_READER_TIMEOUT),
-            memory_budget: MEMORY_BUDGET,
+            memory_budget: None,
         }
     }
 
@@ -293,14 +291,15 @@ impl ChannelBuilder {
         self
     }
 
-    /// Sets how much memory, in bytes, the program can spare for unread messages. Default: 1 GB.
+    /// Sets how much memory, in bytes, the program can spare for unread messages. Default: 1 GB, or
+    /// 20 MB for each other member if that is more, which covers the credit of the presets.
     ///
     /// If the application stops reading [`Events`], other members can still send up to their full
     /// credit. When the total credit in a view exceeds the budget, the member logs one warning
     /// (`RG0414`) with both figures. The budget is not enforced; lower `max_credits` to stay within
     /// it.
     pub fn memory_budget(mut self, bytes: u64) -> Self {
-        self.memory_budget = bytes;
+        self.memory_budget = Some(bytes);
         self
     }
 
