@@ -20,6 +20,7 @@ mod blocking;
 mod dns;
 mod file;
 mod kubernetes;
+pub mod listener;
 mod s3;
 mod settings;
 mod sql;

@@ -1,9 +1,10 @@
 //! Keeps cleanup away from the items of running processes.
 //!
 //! A member outside the view may be alive and merely unable to join, because it has another key,
-//! wire version or stack. Whatever the difference is, its transport accepts TCP connections.
+//! wire version or stack. Whatever the difference is, its transport serves TCP connections.
 
 use super::Item;
+use crate::listener::is_served;
 use rgroups_core::Endpoint;
 use rgroups_core::stack::provider::MemberRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,7 +77,7 @@ impl ListenerProbe {
     }
 }
 
-/// Returns whether one of the first two addresses of `item` outside the view accepts a connection.
+/// Returns whether one of the first two addresses of `item` outside the view serves a connection.
 /// In a list, those are the coordinator and its successor.
 fn has_listener(item: &Item, in_view: &BTreeSet<SocketAddr>) -> bool {
     let addresses = item.entries.iter().filter_map(|entry| match &entry.address {
@@ -84,5 +85,5 @@ fn has_listener(item: &Item, in_view: &BTreeSet<SocketAddr>) -> bool {
         Endpoint::Name(host, port) => (&**host, *port).to_socket_addrs().ok()?.next(),
     });
     let mut outside = addresses.filter(|at| !in_view.contains(at)).take(2);
-    outside.any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok())
+    outside.any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok_and(is_served))
 }

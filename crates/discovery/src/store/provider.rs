@@ -41,7 +41,7 @@ impl<S: Store> StoreProvider<S> {
         Self { store, cleanup, probe: None, record: None, published: None, warnings: Vec::new() }
     }
 
-    /// Makes cleanup spare the items whose address accepts TCP connections. This uses the real
+    /// Makes cleanup spare the items at whose address a process serves TCP connections. This uses the real
     /// network and clock.
     #[must_use]
     pub fn sparing_listeners(self) -> Self {

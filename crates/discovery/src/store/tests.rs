@@ -154,6 +154,11 @@ fn cleanup_spares_a_running_member_outside_the_view() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut running = coordinator(2, &[]);
     running.address = listener.local_addr().unwrap();
+    // Like a member, it waits for a handshake until the connection ends.
+    let server = std::thread::spawn(move || {
+        let (mut connection, _) = listener.accept().unwrap();
+        std::io::copy(&mut connection, &mut std::io::sink()).unwrap()
+    });
     // This member has crashed, and the coordinator now has its address.
     let mut replaced = member(3);
     replaced.address = member(1).address;
@@ -168,7 +173,7 @@ fn cleanup_spares_a_running_member_outside_the_view() {
         store.owners()
     };
     assert_eq!(owners_after_lookup(Duration::ZERO), [1, 2]);
-    drop(listener);
+    assert_eq!(server.join().unwrap(), 0, "a member would log the data of a probe");
     // A process that another test spawns holds a copy of the socket until it calls `exec`.
     for _ in 0..100 {
         if TcpStream::connect(running.address).is_err() {
@@ -178,6 +183,24 @@ fn cleanup_spares_a_running_member_outside_the_view() {
     }
     assert_eq!(owners_after_lookup(Duration::MAX), [1, 2]);
     assert_eq!(owners_after_lookup(Duration::ZERO), [1]);
+}
+
+#[test]
+fn cleanup_deletes_a_crashed_member_behind_a_proxy() {
+    let store = Scratch::new("proxy");
+    // One proxy is refused by the destination, and the other waits for a host that is gone.
+    let [closing, waiting] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    for (n, proxy) in [(2, &closing), (3, &waiting)] {
+        let mut crashed = coordinator(n, &[]);
+        crashed.address = proxy.local_addr().unwrap();
+        store.refresh(&crashed, Cleanup::None);
+    }
+    std::thread::spawn(move || drop(closing.accept()));
+    let mut provider = StoreProvider::new(Directory(store.0.clone()), Cleanup::All);
+    provider.probe = Some(listeners::ListenerProbe::new(Duration::ZERO));
+    provider.publish(&coordinator(1, &[])).unwrap();
+    provider.lookup("c").unwrap();
+    assert_eq!(store.owners(), [1]);
 }
 
 #[test]
