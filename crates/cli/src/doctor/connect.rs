@@ -26,6 +26,8 @@ pub(crate) enum Outcome {
     Refused,
     /// Connecting failed for another reason, usually a timeout: a firewall, or no such host.
     Unreachable,
+    /// The connection was accepted, but no process served it: the peer is a proxy, or is frozen.
+    Unserved,
     /// A member responded with this traffic.
     Member(ObservedTraffic),
     /// The peer accepted the connection and closed it after the handshake, as members of other
@@ -50,15 +52,36 @@ pub(crate) fn probe(
         let formats = std::iter::once(settings.wire).chain(settings.other_wire_formats());
         let mut outcomes =
             formats.map(|wire| probe_one(to, local_ip, cluster, settings, wire, time));
-        outcomes.find(|outcome| !matches!(outcome, Outcome::Closed)).unwrap_or(Outcome::Closed)
+        let outcome = outcomes.find(|outcome| !matches!(outcome, Outcome::Closed));
+        outcome.unwrap_or_else(|| absence(to, local_ip).unwrap_or(Outcome::Closed))
     })
+}
+
+/// Tests whether a process serves each address, without sending data that a member would log. Such
+/// an address counts as [`Outcome::Unresponsive`].
+pub(super) fn find_listeners(
+    addresses: &[SocketAddr],
+    local_ip: IpAddr,
+) -> Vec<(SocketAddr, Outcome)> {
+    concurrently(addresses, &|to| absence(to, local_ip).unwrap_or(Outcome::Unresponsive))
+}
+
+/// Returns the evidence that no process serves `to`, or `None` if one does.
+fn absence(to: SocketAddr, local_ip: IpAddr) -> Option<Outcome> {
+    match connect(to, local_ip).map(rgroups_discovery::listener::is_served) {
+        Ok(true) => None,
+        Ok(false) => Some(Outcome::Unserved),
+        Err(e) => Some(failure(&e)),
+    }
 }
 
 /// Tests the path to each address of an encrypted group. A reachable listener counts as
 /// [`Outcome::Unresponsive`].
 pub(super) fn reach(addresses: &[SocketAddr], local_ip: IpAddr) -> Vec<(SocketAddr, Outcome)> {
     concurrently(addresses, &|to| {
-        connect(to, local_ip).map_or_else(|e| failure(&e), send_large_packets)
+        absence(to, local_ip).unwrap_or_else(|| {
+            connect(to, local_ip).map_or_else(|e| failure(&e), send_large_packets)
+        })
     })
 }
 

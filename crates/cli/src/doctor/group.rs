@@ -91,13 +91,20 @@ pub(super) fn check_advertised(
     let members: BTreeSet<_> = members.chain(respondents).collect();
     let (names, addresses): (Vec<&str>, Vec<SocketAddr>) = members.into_iter().unzip();
     let mut findings = Vec::new();
-    for (name, (at, outcome)) in names.iter().zip(connect::reach(&addresses, local_ip)) {
+    for (name, (at, outcome)) in names.iter().zip(connect::find_listeners(&addresses, local_ip)) {
         if matches!(outcome, connect::Outcome::Refused | connect::Outcome::Unreachable) {
             let text = format!(
                 "{} advertises {at}, which accepts no connection from {local_ip}",
                 escaped(name)
             );
             let remedy = "unless that member has just stopped, correct its bind_addr or external_addr, or open the port";
+            findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
+        } else if matches!(outcome, connect::Outcome::Unserved) {
+            let text = format!(
+                "{} advertises {at}, which accepts connections from {local_ip} but does not serve them",
+                escaped(name)
+            );
+            let remedy = "unless that member is frozen or has just stopped, a proxy cannot reach it: correct its bind_addr or external_addr";
             findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
         }
     }

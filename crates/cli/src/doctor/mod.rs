@@ -135,13 +135,13 @@ fn check_network(
         findings.add(Finding::new(Kind::Warn, "discovery", text).remedy(remedy));
     }
     let loopback = multicast_group.map(|group| multicast::check_loopback(settings, &choice, group));
-    let multicast_works = loopback.as_ref().is_some_and(|finding| finding.kind != Kind::Fail);
+    let loops_back = loopback.as_ref().is_some_and(|finding| finding.kind != Kind::Fail);
     findings.extend(loopback);
 
     // Plain requests also reveal other versions, clusters and programs, which an observer ignores.
     let observed = match settings.group(choice.ip) {
         _ if is_encrypted => ObservedTraffic::default(),
-        Some(group) if multicast_works => {
+        Some(group) if loops_back => {
             check_multicast_discovery(settings, &choice, group, a, findings)
         }
         None if t == Transport::Tcp => {
@@ -153,6 +153,13 @@ fn check_network(
     if is_encrypted || a.cluster.is_some() {
         views = group::observe(config, a, findings);
         findings.extend(group::check_advertised(settings, &views, &observed, choice.ip));
+    }
+    if loops_back {
+        let is_only_discovery = listed.is_empty() && !has_provider;
+        let views = if is_only_discovery { &views[..] } else { &[] };
+        // Over TCP, the observed traffic has come through connections.
+        let datagrams = settings.group(choice.ip).map(|_| &observed);
+        findings.add(multicast::check_other_hosts(datagrams, views));
     }
     if is_encrypted && views.is_empty() && t == Transport::Tcp {
         report_outcomes(connect::reach(&listed, choice.ip), &taken, a, findings);
@@ -257,11 +264,12 @@ fn report_outcomes(
     findings: &mut Findings,
 ) -> ObservedTraffic {
     let mut all = ObservedTraffic::default();
-    let (mut refused, mut unreachable) = (Vec::new(), Vec::new());
+    let (mut refused, mut unreachable, mut unserved) = (Vec::new(), Vec::new(), Vec::new());
     for (to, outcome) in outcomes {
         match outcome {
             Outcome::Refused => refused.push(to),
             Outcome::Unreachable => unreachable.push(to),
+            Outcome::Unserved => unserved.push(to),
             Outcome::Member(observed) => all.join(observed),
             Outcome::Closed => {
                 let text = format!("{to}: the peer closed the connection after the handshake");
@@ -290,6 +298,12 @@ fn report_outcomes(
         );
         findings.add(Finding::new(Kind::Note, "discovery", text));
     }
+    if !unserved.is_empty() {
+        let text =
+            format!("no process serves the accepted connections at {}", first_few(unserved.iter()));
+        let remedy = "a proxy has no member behind it, or the process is frozen";
+        findings.add(Finding::new(Kind::Note, "discovery", text).remedy(remedy));
+    }
     if !unreachable.is_empty() {
         let text = format!(
             "TCP connect timed out or the host is unreachable: {}",
@@ -309,8 +323,8 @@ fn unresponsive(to: SocketAddr, a: &DoctorArgs) -> Finding {
     let text = format!("{to}: accepts TCP connections but did not respond to discovery");
     let remedy = match &a.cluster {
         Some(c) => format!(
-            "not a member of cluster {c:?}, a member that advertises another address, or an \
-             unrelated program"
+            "not a member of cluster {c:?}, a member that advertises another address, a proxy \
+             without a member behind it, or an unrelated program"
         ),
         None => "members respond only if you pass their --cluster NAME".to_owned(),
     };

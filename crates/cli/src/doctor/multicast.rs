@@ -5,7 +5,7 @@ use super::finding::{Finding, Kind};
 use super::host::LOCAL_NETWORK_REMEDY;
 use super::settings::Settings;
 use bytes::Bytes;
-use rgroups::BindChoice;
+use rgroups::{BindChoice, ObservedView};
 use rgroups_wire::ProtId;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -69,7 +69,7 @@ pub(crate) fn check_loopback(
     }
     let seen = seen.iter().filter(|s| **s).count();
     let text = format!(
-        "sent {sent} probes to {} on {interface}, {seen} of {PROBES} looped back",
+        "sent {sent} probes to {} on {interface}, {seen} of {PROBES} looped back within this host",
         group.ip()
     );
     match (seen, send_error) {
@@ -79,6 +79,44 @@ pub(crate) fn check_loopback(
         (_, None) => Finding::new(Kind::Warn, "multicast", text)
             .remedy("packets are lost within this host: enlarge the buffers or reduce the load"),
     }
+}
+
+/// Reports whether multicast is known to work between hosts, which [`check_loopback`] cannot show.
+///
+/// `observed` is the result of [`listen`], and `views` are those that were found by multicast alone.
+pub(crate) fn check_other_hosts(
+    observed: Option<&ObservedTraffic>,
+    views: &[ObservedView],
+) -> Finding {
+    let traffic = observed.iter().flat_map(|observed| observed.clusters.values());
+    let senders: Vec<SocketAddr> = traffic.flat_map(|traffic| traffic.from.clone()).collect();
+    let mut members = Vec::new();
+    for view in views {
+        members.extend(view.view().members().iter().map(|member| view.socket_addr_of(*member)));
+    }
+    let local: Vec<IpAddr> = rgroups::interfaces().iter().map(|interface| interface.ip).collect();
+    match remote_witness(&senders, &members, &local) {
+        Some(at) => Finding::new(Kind::Ok, "multicast", format!("multicast works between this host and {at}")),
+        None => Finding::new(Kind::Skip, "multicast", "not tested: multicast between hosts")
+            .remedy("run doctor --cluster NAME on a host without a member, while one runs on another host"),
+    }
+}
+
+/// Returns an address of another host that has sent a multicast, or has responded to one.
+fn remote_witness(
+    senders: &[SocketAddr],
+    members: &[Option<SocketAddr>],
+    local: &[IpAddr],
+) -> Option<IpAddr> {
+    let is_remote = |at: &SocketAddr| !at.ip().is_loopback() && !local.contains(&at.ip());
+    if let Some(sender) = senders.iter().find(|at| is_remote(at)) {
+        return Some(sender.ip());
+    }
+    // A member on this host receives the looped-back request, and its view names the others.
+    if members.iter().all(|at| at.as_ref().is_some_and(is_remote)) {
+        return members.iter().flatten().next().map(SocketAddr::ip);
+    }
+    None
 }
 
 fn send_failed(text: &str, error: &io::Error, os: &str) -> Finding {
@@ -193,6 +231,17 @@ impl SocketPair {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_another_host_shows_that_multicast_leaves_this_one() {
+        let [here, there] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 7800)));
+        let witness = |senders: &[_], members: &[_]| remote_witness(senders, members, &[here.ip()]);
+        assert_eq!(witness(&[here, there], &[]), Some(there.ip()));
+        assert_eq!(witness(&[], &[Some(there)]), Some(there.ip()));
+        assert_eq!(witness(&[], &[]), None);
+        assert_eq!(witness(&[here], &[Some(there), Some(here)]), None);
+        assert_eq!(witness(&[], &[Some(there), None]), None);
+    }
 
     #[test]
     fn no_route_to_host_names_the_macos_permission() {

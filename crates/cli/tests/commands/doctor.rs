@@ -8,7 +8,8 @@ use crate::RGROUPS;
 use crate::forge;
 use rgroups_test_support::{CommandOutput, Net, TIMEOUT};
 use serde_json::Value;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::io::Read;
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -111,6 +112,7 @@ fn responding_members_are_listed_with_their_role() {
     if cfg!(target_os = "linux") {
         assert!(texts(&ended, "ok", "path-mtu")[0].ends_with("bytes arrive"), "{ended:?}");
     }
+    assert_eq!(texts(&ended, "skip", "multicast"), ["not tested: multicast between hosts"]);
     assert_eq!(ended.code, Some(0));
 }
 
@@ -279,15 +281,15 @@ fn text_output_and_report_file_list_each_check() {
     let _ = std::fs::remove_file(file);
 }
 
-#[test]
-fn tcp_members_are_distinguished_from_other_programs() {
+/// Runs `doctor` with a member and another listener as the seeds. Returns the address of that
+/// listener, which passes each connection to `serve`.
+fn beside_listener(serve: fn(TcpStream)) -> (CommandOutput, String) {
     let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);
     a.find(TIMEOUT, |v| v["type"] == "view");
     let foreign = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
     let at = foreign.local_addr().expect("bound");
-    // Closes every connection, as a member of another version does after the handshake.
-    std::thread::spawn(move || foreign.incoming().for_each(drop));
+    std::thread::spawn(move || foreign.incoming().flatten().for_each(serve));
     let member = net.settings().find_map(|s| s.strip_prefix("-DTCP.bind_port=")).expect("set");
     let hosts = format!("--hosts=127.0.0.1:{member},{at}");
     let settings: Vec<&str> = net.settings().filter(|s| !s.contains("port_range")).collect();
@@ -295,9 +297,48 @@ fn tcp_members_are_distinguished_from_other_programs() {
     let ended =
         RGROUPS.run(&[&args[..], &["-DTCPPING.port_range=0"], settings.as_slice()].concat());
     assert!(texts(&ended, "seen", "members")[0].starts_with("A (127.0.0.1:"), "{ended:?}");
+    (ended, at.to_string())
+}
+
+#[test]
+fn tcp_members_are_distinguished_from_other_programs() {
+    // A member of another version closes the connection after the handshake.
+    let (ended, at) = beside_listener(|mut connection| drop(connection.read(&mut [0; 64])));
     let closed = texts(&ended, "fail", "versions");
-    assert!(closed[0].starts_with(&at.to_string()), "{closed:?}");
+    assert!(closed[0].starts_with(&at), "{closed:?}");
     assert_eq!(ended.code, Some(6));
+}
+
+#[test]
+fn proxy_without_a_member_is_not_taken_for_another_version() {
+    let (ended, at) = beside_listener(drop);
+    let is_named = |text: &String| text.starts_with("no process serves") && text.contains(&at);
+    assert!(texts(&ended, "note", "discovery").iter().any(is_named), "{ended:?}");
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+#[test]
+fn doctor_causes_no_warning_at_a_member() {
+    let net = Net::tcp(RGROUPS);
+    let mut a = net.start("chat", "A", &[]);
+    a.view(TIMEOUT, &["A"]);
+    assert_eq!(on_net(&net, &[]).code, Some(0));
+    a.close_input();
+    let log = a.wait(TIMEOUT).stderr;
+    assert!(log.lines().all(|line| !line.contains("RG0") || line.contains("RG0302")), "{log}");
+}
+
+#[test]
+fn advertised_address_of_a_proxy_without_the_member_is_a_failure() {
+    let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+    let external = format!("-DTCP.external_port={}", proxy.local_addr().expect("bound").port());
+    std::thread::spawn(move || proxy.incoming().for_each(drop));
+    let net = Net::tcp(RGROUPS);
+    let mut a = net.start("chat", "A", &["-DTCP.external_addr=127.0.0.1", &external]);
+    a.view(TIMEOUT, &["A"]);
+    let ended = on_net(&net, &[]);
+    let found = texts(&ended, "fail", "advertise");
+    assert!(found.iter().any(|text| text.ends_with("does not serve them")), "{ended:?}");
 }
 
 /// Runs `doctor` for the cluster of `net`.
