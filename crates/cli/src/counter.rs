@@ -21,12 +21,13 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
         return Err(host_cluster::jgroups_unavailable());
         #[cfg(feature = "jgroups-objects")]
         return host_cluster::session(join_jgroups(a), async |ch, counter| {
-            host_cluster::jgroups_ready(&a.shared, ch, "counter").await?;
+            let watches = matches!(operation, Operation::Watch(_));
+            host_cluster::jgroups_ready(&a.shared, ch, "counter", watches).await?;
             execute(&a.counter, &counter, operation, json).await
         })
         .await;
     }
-    host_cluster::run(&a.shared, async |ch| {
+    host_cluster::run(&a.shared, a.timeout, async |ch| {
         let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.timeout);
         execute(&a.counter, &Counter::Native(counter), operation, json).await
     })

@@ -41,10 +41,11 @@ pub(crate) async fn within(
 #[cfg(feature = "store")]
 pub(crate) async fn run(
     a: &HostClusterArgs,
+    timeout: Duration,
     operation: impl AsyncFnOnce(&Channel) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     session(async { Ok((join(a).await?, ())) }, async |ch, ()| {
-        ready(a, ch).await?;
+        ready(a, Some(timeout), ch).await?;
         operation(ch).await
     })
     .await
@@ -57,28 +58,37 @@ pub(crate) async fn join(a: &HostClusterArgs) -> Result<Channel, Failure> {
     join::within_timeout(&a.cluster, &a.join, a.pin.apply(builder).join(&a.cluster)).await
 }
 
-/// Waits for `--members` members, and fails if no replica is in reach or a conflict prevents
-/// operations.
+/// Waits for `--members` members, and fails if no replica is in reach within `timeout` or a conflict
+/// prevents operations.
 #[cfg(feature = "store")]
-pub(crate) async fn ready(a: &HostClusterArgs, ch: &Channel) -> Result<(), Failure> {
-    members::wait_for(a.members, a.join.join_timeout, ch).await?;
-    store::require_replica(ch).await?;
+pub(crate) async fn ready(
+    a: &HostClusterArgs,
+    timeout: Option<Duration>,
+    ch: &Channel,
+) -> Result<(), Failure> {
+    members::wait_for(a.members.unwrap_or(1), a.join.join_timeout, ch).await?;
+    store::require_replica(ch, timeout).await?;
     store::conflict::require_choice(ch).await
 }
 
-/// Waits for `--members` members of a `--jgroups` group, and tells the user if no other member
-/// stores the `object`.
+/// Waits for `--members` members of a `--jgroups` group, and fails if no other member
+/// stores the `object`. That causes only a note if the command `watches`, or has `--members`.
 #[cfg(feature = "jgroups-objects")]
 pub(crate) async fn jgroups_ready(
     a: &HostClusterArgs,
     ch: &Channel,
     object: &str,
+    watches: bool,
 ) -> Result<(), Failure> {
-    members::wait_for(a.members, a.join.join_timeout, ch).await?;
+    members::wait_for(a.members.unwrap_or(1), a.join.join_timeout, ch).await?;
     if ch.view().members().len() == 1 {
-        crate::output::note(&format!(
-            "no other member holds this {object}; it vanishes when the last member exits"
-        ));
+        let text =
+            format!("no other member holds this {object}; it vanishes when the last member exits");
+        if !watches && a.members.is_none() {
+            return Err(Failure::join(text)
+                .hint("wait for one with --members 2, or pass --members 1 to continue alone"));
+        }
+        crate::output::note(&text);
     }
     Ok(())
 }

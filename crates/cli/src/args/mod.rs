@@ -109,7 +109,8 @@ pub(crate) enum Command {
     /// Send lines, a file or generated messages, or publish to a topic.
     ///
     /// Exits with 0 only if every addressed member has confirmed the data. Exit code 5: a member
-    /// left, was excluded, failed or did not confirm in time; the output names it.
+    /// left, was excluded, failed or did not confirm in time; the output names it. Exit code 4: no
+    /// member receives the messages.
     ///
     /// Example: echo hello | rgroups send demo --members 2
     Send(SendArgs),
@@ -408,6 +409,9 @@ pub(crate) struct SendArgs {
     /// Wait until the view has at least N members before sending.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) members: usize,
+    /// Exit with 0, not 4, if no other member is running or subscribed.
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) allow_no_receivers: bool,
     /// Maximum time to wait for the recipients to confirm that they have consumed all messages;
     /// with --topic, for each message.
     #[arg(long, value_parser = duration, default_value = "120s", value_name = "TIME")]

@@ -33,9 +33,10 @@ pub(crate) struct HostClusterArgs {
     pub(crate) lease: LeaseArgs,
     #[command(flatten)]
     pub(crate) pin: super::store::PinArgs,
-    /// Wait until the view has at least N members before starting the operation.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub(crate) members: usize,
+    /// Wait until the view has at least N members before starting the operation. With --jgroups,
+    /// 1 allows an operation without another member.
+    #[arg(long, value_name = "N")]
+    pub(crate) members: Option<usize>,
     #[command(flatten)]
     pub(crate) join: JoinArgs,
 }
@@ -81,7 +82,7 @@ pub(crate) struct MapArgs {
     /// the same key concurrently.
     #[arg(long)]
     pub(crate) jgroups: bool,
-    /// Maximum time to wait for the result of the operation.
+    /// Maximum time to wait for a replica of the store, and then for the result.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) timeout: Duration,
 }
@@ -105,7 +106,7 @@ pub(crate) struct CounterArgs {
     /// Use JGroups' COUNTER protocol, which the coordinator must run.
     #[arg(long)]
     pub(crate) jgroups: bool,
-    /// Maximum time to wait for the result of the operation.
+    /// Maximum time to wait for a replica of the store, and then for the result.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) timeout: Duration,
     /// Polling interval of `watch`.
@@ -181,7 +182,8 @@ pub(crate) struct LockRunArgs {
     /// leader` shows. The fencing token is the term.
     #[arg(long, conflicts_with = "no_wait")]
     pub(crate) election: bool,
-    /// Maximum time to wait for the lock (default: unlimited).
+    /// Maximum time to wait for a replica of the store (default: 3s), and then for the lock (default:
+    /// unlimited).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
     /// Fail instead of waiting if the lock is held.
@@ -199,7 +201,7 @@ pub(crate) struct LockStatusArgs {
     /// Lock name.
     #[arg(value_name = "NAME")]
     pub(crate) lock: String,
-    /// Maximum time to wait for the store's response.
+    /// Maximum time to wait for a replica of the store, and then for its response.
     #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
     pub(crate) timeout: Duration,
 }

@@ -226,7 +226,8 @@ pub(crate) enum ListedKind {
 pub(crate) struct StoreClusterArgs {
     /// Cluster name.
     pub(crate) cluster: String,
-    /// Maximum time to wait for the result (default: only each step has a limit).
+    /// Maximum time to wait for a replica (default: 3s), and then for the result (default: only each
+    /// step has a limit).
     #[arg(long, value_parser = duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
     #[command(flatten)]

@@ -44,7 +44,7 @@ fn cannot_run(program: &str, error: &io::Error) -> Failure {
 }
 
 async fn status(a: &LockStatusArgs, json: bool) -> Result<u8, Failure> {
-    host_cluster::run(&a.shared, async |ch| {
+    host_cluster::run(&a.shared, a.timeout, async |ch| {
         let status = ch.lock(&a.lock).status(a.timeout).await?;
         output::await_names(ch, &ch.view()).await;
         print_status(ch, &a.lock, &status, json);

@@ -35,7 +35,7 @@ pub(super) async fn run(a: &LockRunArgs, json: bool) -> Result<u8, Failure> {
         |f: Failure| if f.exit_code() == 4 { f.with_exit_code(NOT_CONNECTED) } else { f };
     let ch = signals.interruptible(host_cluster::join(&a.shared)).await.map_err(not_connected)?;
     let acquiring = async {
-        host_cluster::ready(&a.shared, &ch).await.map_err(not_connected)?;
+        host_cluster::ready(&a.shared, a.timeout, &ch).await.map_err(not_connected)?;
         acquire(a, &ch).await
     };
     let acquired = tokio::select! {

@@ -15,7 +15,7 @@ pub(super) async fn run(
     out: Printer,
 ) -> Result<u8, Failure> {
     host_cluster::session(open(a), async |ch, map| {
-        host_cluster::jgroups_ready(&a.shared, ch, "map").await?;
+        host_cluster::jgroups_ready(&a.shared, ch, "map", matches!(action, Action::Watch)).await?;
         match action {
             Action::Get(key) => Ok(out.value(map.get(key).as_ref().map(to_json))),
             Action::Put(key, value) => Ok(map.put(key, value).await.map(|_| 0)?),

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 pub(super) async fn run(a: &MapArgs, action: Action<Cbor>, out: Printer) -> Result<u8, Failure> {
-    host_cluster::run(&a.shared, async |ch| {
+    host_cluster::run(&a.shared, a.timeout, async |ch| {
         let mut map = ch.map::<Cbor, Cbor>(&a.map).timeout(a.timeout);
         if let Some(ttl) = a.ttl {
             map = map.with_ttl(ttl);

@@ -87,6 +87,8 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         members,
         awaited: true,
         unicast: to.is_some(),
+        has_known_subscriber: false,
+        allow_no_receivers: args.allow_no_receivers,
         confirm_timeout: args.timeout,
     })
 }

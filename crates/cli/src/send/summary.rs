@@ -2,6 +2,7 @@
 
 use super::recipients::Status;
 use super::tracker::MemberReport;
+use crate::failure::Failure;
 use crate::output;
 use crate::totals::Totals;
 use serde_json::{Value, json};
@@ -16,6 +17,10 @@ pub(super) struct Summary {
     pub(super) awaited: bool,
     /// Whether the messages went to one member, which must then be a receiver.
     pub(super) unicast: bool,
+    /// Whether a message that was sent without acknowledgement had a subscriber.
+    pub(super) has_known_subscriber: bool,
+    /// Whether the transfer succeeds although it reaches no member.
+    pub(super) allow_no_receivers: bool,
     pub(super) confirm_timeout: Duration,
 }
 
@@ -25,6 +30,9 @@ impl Summary {
     pub(super) fn exit_code(&self, is_drained: bool) -> u8 {
         if !self.is_success() {
             return 5;
+        }
+        if self.reached_nobody() && !self.allow_no_receivers {
+            return 4;
         }
         let may_be_lost = !self.awaited && !is_drained;
         u8::from(may_be_lost)
@@ -38,8 +46,14 @@ impl Summary {
     /// Prints the summary to standard output and a line per problem to standard error.
     pub(super) fn print(&self, json: bool) {
         self.problems().for_each(|line| anstream::eprintln!("{line}"));
-        if self.awaited && !self.unicast && !self.has_subscriber() {
-            output::warning("no member is subscribed, so the messages were discarded");
+        if self.reached_nobody() {
+            let text = "no member is subscribed, so the messages were discarded";
+            if self.allow_no_receivers {
+                output::warning(text);
+            } else {
+                let hint = "wait for the receivers with --members, or pass --allow-no-receivers";
+                Failure::join(text).hint(hint).report(false);
+            }
         }
         if json {
             output::object("summary", self.to_json());
@@ -48,8 +62,13 @@ impl Summary {
         }
     }
 
+    /// Returns whether messages were sent to all members, and none of them is a receiver.
+    fn reached_nobody(&self) -> bool {
+        self.totals.messages > 0 && !self.unicast && !self.has_subscriber()
+    }
+
     fn has_subscriber(&self) -> bool {
-        self.members.iter().any(|m| m.status != Status::NotSubscribed)
+        self.has_known_subscriber || self.members.iter().any(|m| m.status != Status::NotSubscribed)
     }
 
     fn confirmed(&self) -> usize {
@@ -101,7 +120,7 @@ impl Summary {
             "messages": self.totals.messages,
             "bytes": self.totals.bytes,
             "sha256": self.totals.sha256(),
-            "confirmed": self.awaited && self.is_success(),
+            "confirmed": self.awaited && self.is_success() && !self.reached_nobody(),
             "others": self.confirmed(),
             "recipients": self.members.iter().map(member).collect::<Vec<_>>(),
             "seconds": self.elapsed.as_secs_f64(),
@@ -149,12 +168,16 @@ mod tests {
             name: name.into(),
             status: *status,
         };
+        let mut totals = Totals::default();
+        totals.add(b"message");
         Summary {
-            totals: Totals::default(),
+            totals,
             elapsed: Duration::ZERO,
             members: statuses.iter().zip('B'..).map(member).collect(),
             awaited: true,
             unicast: false,
+            has_known_subscriber: false,
+            allow_no_receivers: false,
             confirm_timeout: Duration::ZERO,
         }
     }
@@ -167,7 +190,7 @@ mod tests {
     fn undrained_leave_fails_only_an_unacknowledged_transfer() {
         assert_eq!(summary(&[Status::Confirmed]).exit_code(false), 0);
         assert_eq!(summary(&[Status::Left]).exit_code(true), 5);
-        let unacknowledged = Summary { awaited: false, ..summary(&[]) };
+        let unacknowledged = Summary { awaited: false, has_known_subscriber: true, ..summary(&[]) };
         assert_eq!([unacknowledged.exit_code(true), unacknowledged.exit_code(false)], [0, 1]);
     }
 

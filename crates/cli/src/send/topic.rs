@@ -45,6 +45,7 @@ pub(super) async fn publish(
     let mut totals = Totals::default();
     let mut acknowledgements =
         Acknowledgements { recipients: Recipients::new(to), names: BTreeMap::new() };
+    let mut has_known_subscriber = false;
     let mut line = 0u64;
     while let Some(text) = input.next().await? {
         line += 1;
@@ -54,6 +55,9 @@ pub(super) async fn publish(
         let value = json::parse(&text, &format!("line {line} of standard input"))?;
         totals.add(value.to_string().as_bytes());
         let Some(options) = &options else {
+            if !has_known_subscriber {
+                has_known_subscriber = !topic.subscribers().await.is_empty();
+            }
             topic.publish(&value).await?;
             continue;
         };
@@ -77,6 +81,8 @@ pub(super) async fn publish(
         members,
         awaited,
         unicast: to.is_some(),
+        has_known_subscriber,
+        allow_no_receivers: args.allow_no_receivers,
         confirm_timeout: args.timeout,
     })
 }

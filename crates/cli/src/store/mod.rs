@@ -76,20 +76,21 @@ async fn as_client(
     let joining = builder.join(&a.cluster);
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
-        let checked = async {
-            require_replica(ch).await?;
-            operation(ch).await
-        };
-        host_cluster::within(a.timeout, checked).await
+        require_replica(ch, a.timeout).await?;
+        host_cluster::within(a.timeout, operation(ch)).await
     })
     .await
 }
 
-/// Fails if no replica is in reach, so that a command in the wrong cluster does not wait.
-pub(crate) async fn require_replica(ch: &Channel) -> Result<(), Failure> {
+/// Fails if no replica is in reach within `timeout`. The default is short, so that a command in the
+/// wrong cluster does not wait.
+pub(crate) async fn require_replica(
+    ch: &Channel,
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
     let has_replica =
         |status: &StoreStatus| status.availability != Availability::NoQuorum || status.id.is_some();
-    let status = await_status(ch, has_replica).await?;
+    let status = await_status_for(ch, timeout.unwrap_or(STATUS_TIMEOUT), has_replica).await?;
     if has_replica(&status) {
         return Ok(());
     }
@@ -104,17 +105,30 @@ pub(crate) async fn require_replica(ch: &Channel) -> Result<(), Failure> {
     Err(Failure::join(format!("cluster {cluster:?}: {status}")).coded("RG0921").hint(hint))
 }
 
-/// Returns the first status that `is_wanted` accepts, or the latest one after a timeout.
+/// Returns the first status that `is_wanted` accepts, or the latest one after [`STATUS_TIMEOUT`].
 async fn await_status(
     ch: &Channel,
     is_wanted: impl Fn(&StoreStatus) -> bool,
 ) -> Result<StoreStatus, Failure> {
+    await_status_for(ch, STATUS_TIMEOUT, is_wanted).await
+}
+
+async fn await_status_for(
+    ch: &Channel,
+    timeout: Duration,
+    is_wanted: impl Fn(&StoreStatus) -> bool,
+) -> Result<StoreStatus, Failure> {
     let mut statuses = ch.store_statuses()?;
-    let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
-    while let Ok(Some(status)) = tokio::time::timeout_at(deadline, statuses.next()).await {
-        if is_wanted(&status) {
-            return Ok(status);
+    let wanted = async {
+        loop {
+            let status = statuses.next().await?;
+            if is_wanted(&status) {
+                return Some(status);
+            }
         }
+    };
+    if let Ok(Some(status)) = tokio::time::timeout(timeout, wanted).await {
+        return Ok(status);
     }
     ch.store_status().ok_or_else(|| Failure::run("cannot query the store: the channel closed"))
 }

@@ -80,6 +80,15 @@ fn jgroups_counter_names_a_coordinator_without_counter() {
 }
 
 #[test]
+fn lone_jgroups_counter_fails_unless_that_is_allowed() {
+    for (args, code) in [(&["add", "--jgroups"][..], 4), (&["add", "--jgroups", "--members=1"], 0)]
+    {
+        let ended = start(&Net::tcp(RGROUPS), "A", args).wait(TIMEOUT);
+        assert_eq!(ended.code, Some(code), "{ended:?}");
+    }
+}
+
+#[test]
 fn invalid_counter_arguments_exit_with_2() {
     for words in [&["add", "five"][..], &["cas", "1"], &["get", "1"], &["double"]] {
         let ended = start(&Net::udp(RGROUPS), "B", words).wait(TIMEOUT);

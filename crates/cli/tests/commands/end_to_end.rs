@@ -180,6 +180,15 @@ fn messages_beyond_the_count_are_not_confirmed() {
 }
 
 #[test]
+fn lone_sender_fails_unless_that_is_allowed() {
+    for (args, code) in [(&["--", "x"][..], 4), (&["--allow-no-receivers", "--", "x"], 0)] {
+        let ended = Net::tcp(RGROUPS).start("send", "A", args).wait(TIMEOUT);
+        assert_eq!(ended.code, Some(code), "{ended:?}");
+        assert_eq!(ended.object("summary")["confirmed"], false);
+    }
+}
+
+#[test]
 fn non_receiving_member_fails_only_unicasts() {
     let net = Net::udp(RGROUPS);
     let mut b = recv(&net, "B", 1, &[]);

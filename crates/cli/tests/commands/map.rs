@@ -121,6 +121,8 @@ fn invalid_map_arguments_are_rejected() {
     ] {
         assert_eq!(run(&net, words).code, Some(2), "{words:?}");
     }
-    let null = net.start("map", "A", &["m", "put", "k", "null:", "--jgroups"]).wait(TIMEOUT);
+    let null = net
+        .start("map", "A", &["m", "put", "k", "null:", "--jgroups", "--members=1"])
+        .wait(TIMEOUT);
     assert_eq!(null.code, Some(1), "{null:?}");
 }

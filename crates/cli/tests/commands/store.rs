@@ -79,6 +79,27 @@ fn invalid_node_options_are_rejected() {
 }
 
 #[test]
+fn commands_wait_for_a_replica_until_their_timeout() {
+    let commands: [(&[&str], &[&str]); 4] = [
+        (&["lock", "run"], &["l", "--timeout=60s", "--", "true"]),
+        (&["counter"], &["c", "add", "--timeout=60s"]),
+        (&["map"], &["m", "list", "--timeout=60s"]),
+        (&["store", "list"], &["--timeout=60s"]),
+    ];
+    let net = Net::udp(RGROUPS);
+    let mut other = net.start("chat", "B", &[]);
+    other.view(TIMEOUT, &["B"]);
+    let started = commands.map(|(words, args)| net.start_subcommand(words, "A", args));
+    // This exceeds the wait of a join and the default search together.
+    std::thread::sleep(std::time::Duration::from_secs(8));
+    let _node = node(&net, "N", "1", &[]);
+    for command in started {
+        let ended = command.wait(TIMEOUT);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+}
+
+#[test]
 fn commands_without_a_replica_say_how_to_start_one() {
     let commands: [(&[&str], &[&str], i32); 6] = [
         (&["lock", "run"], &["l", "--", "true"], 123),

@@ -116,8 +116,12 @@ fn send_reports_that_no_member_is_subscribed() {
     let net = Net::udp(RGROUPS);
     let _ch = block_on(builder(&net, "B").join("demo")).unwrap();
     let to_all = send(&net, &["--", APPLES]).wait(TIMEOUT);
-    assert_status(&to_all, 0, "not_subscribed");
+    assert_status(&to_all, 4, "not_subscribed");
     assert!(to_all.stderr.contains("no member is subscribed"), "{to_all:?}");
+    let allowed = send(&net, &["--allow-no-receivers", "--", APPLES]).wait(TIMEOUT);
+    assert_status(&allowed, 0, "not_subscribed");
+    let unacknowledged = send(&net, &["--ack=none", "--", APPLES]).wait(TIMEOUT);
+    assert_eq!(unacknowledged.code, Some(4), "{unacknowledged:?}");
     let to_one = send(&net, &["--to=B", "--", APPLES]).wait(TIMEOUT);
     assert_status(&to_one, 5, "not_subscribed");
     assert!(to_one.stderr.contains("is not subscribed"), "{to_one:?}");
@@ -158,10 +162,13 @@ fn recv_with_a_prefix_names_the_topic_of_each_message() {
     as_json.find(TIMEOUT, |v| v["type"] == "view");
     let as_text = start_text(&net, &["recv", "demo", "--prefix=room/", "--count=2"]);
     assert!(eventually(TIMEOUT, || as_text.stderr().contains("** view")));
-    for args in [&["--topic=room/1"][..], &["--topic=rooms"], &["--topic=room/\x1b", "--broadcast"]]
-    {
+    for (args, code) in [
+        (&["--topic=room/1"][..], 0),
+        (&["--topic=rooms"], 4),
+        (&["--topic=room/\x1b", "--broadcast"], 0),
+    ] {
         let sent = net.start("send", "A", &[args, &["--", "7"]].concat()).wait(TIMEOUT);
-        assert_eq!(sent.code, Some(0), "{sent:?}");
+        assert_eq!(sent.code, Some(code), "{sent:?}");
     }
     let mut messages = as_json.wait(TIMEOUT).objects();
     messages.retain(|v| v["type"] == "message");
