@@ -3,14 +3,32 @@
 groups:
   - name: rgroups
     rules:
+      # Members are scraped at different times, so their latest samples differ whenever the view changes
+      # often. This compares only values that have lasted for a minute: either two members have kept
+      # different coordinators, or one has kept a view that another had already replaced. The scrape
+      # interval must not exceed the offset.
       - alert: RgroupsSplitView
-        expr: max by (group) (rgroups_view_fingerprint) != min by (group) (rgroups_view_fingerprint)
-        for: 1m
+        expr: |
+          max by (group) (rgroups_coordinator_fingerprint == rgroups_coordinator_fingerprint offset 1m)
+            != min by (group) (rgroups_coordinator_fingerprint == rgroups_coordinator_fingerprint offset 1m)
+          or
+          min by (group) (rgroups_view_id == rgroups_view_id offset 1m)
+            < max by (group) (rgroups_view_id offset 1m <= rgroups_view_id)
         labels:
           severity: critical
         annotations:
           summary: The members of cluster {{ $labels.group }} have different views
           description: Run `rgroups status {{ $labels.group }}` on each side, and check the network between them.
+
+      # A node exits when its join times out, so the rule bridges the pauses between its restarts.
+      - alert: RgroupsNodeNotJoined
+        expr: last_over_time(rgroups_joined[10m]) == 0 and on (job, instance) up
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The node {{ $labels.instance }} does not complete its join of cluster {{ $labels.group }}
+          description: Its log gives the reason. Run `rgroups doctor --cluster {{ $labels.group }}` on its host, with its options.
 
       - alert: RgroupsSenderBlocked
         expr: rgroups_blocked_by == 1
@@ -47,6 +65,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has moved to another store of cluster {{ $labels.group }} within the last hour"
           description: Acknowledged updates may be missing. RG0928 in the replicas' logs gives the reason. Check the maps, and set the counters.
+
+      # If all members restart without their data, none of them counts a state loss.
+      - alert: RgroupsStoreReplaced
+        expr: |
+          count by (group, id) (max_over_time((rgroups_store_info and ignoring (id) rgroups_store_bytes > 0)[1h:1m]))
+          unless on (group, id) rgroups_store_info
+          and on (group) rgroups_store_info
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The store {{ $labels.id }} of cluster {{ $labels.group }} had data, and a new one has replaced it within the last hour
+          description: Unless the store was restored or recovered on purpose, its replicas have restarted without their data. Restore a backup.
 
       - alert: RgroupsVotersMissing
         expr: rgroups_store_reachable_voters < rgroups_store_target_voters and rgroups_store_is_leader == 1

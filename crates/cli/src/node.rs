@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
     let config = a.join.connection.config()?;
     let builder = join::builder_with(&a.join, config.clone())?.administrative();
-    let monitor = Arc::<OnceLock<_>>::default();
+    let monitor = Arc::new(web::NodeMonitor { cluster: a.cluster.clone(), joined: OnceLock::new() });
     if let Some(address) = a.http.http {
         // Listen before the join, so that a probe can tell a joining node from a dead one.
         let (listener, address) = web::bind(address).await?;
@@ -31,7 +31,7 @@ pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
     let joining = async { Ok((join::within_timeout(&a.cluster, &a.join, joining).await?, ())) };
     host_cluster::session(joining, async |ch, ()| {
         if a.http.http.is_some() || a.http_monitor.is_some() {
-            monitor.get_or_init(|| ch.monitor());
+            monitor.joined.get_or_init(|| ch.monitor());
         }
         report(ch, json).await
     })

@@ -39,10 +39,17 @@ const MAX_ACTION_BYTES: usize = 4_096;
 /// The routes that a command serves besides the page.
 pub(crate) enum Extra {
     None,
-    /// Metrics and health of a node. The monitor is set once the node has joined.
-    Monitor(Arc<OnceLock<Monitor>>),
+    /// Metrics and health of a node.
+    Monitor(Arc<NodeMonitor>),
     /// The fault injection of `up`.
     Actions(Token, control::Sender),
+}
+
+/// The source of a node's metrics and health.
+pub(crate) struct NodeMonitor {
+    pub(crate) cluster: String,
+    /// Set once the node has joined.
+    pub(crate) joined: OnceLock<Monitor>,
 }
 
 /// Serves the page of `cluster` in the background. `hosts` are the accepted names of this server,
@@ -91,12 +98,12 @@ pub(crate) fn print_page_url(address: SocketAddr, json: bool) {
 pub(crate) fn spawn_monitor(
     listener: TcpListener,
     hosts: &[String],
-    monitor: Arc<OnceLock<Monitor>>,
+    monitor: Arc<NodeMonitor>,
 ) {
     spawn_router(listener, hosts, monitor_routes(monitor));
 }
 
-fn monitor_routes(monitor: Arc<OnceLock<Monitor>>) -> Router {
+fn monitor_routes(monitor: Arc<NodeMonitor>) -> Router {
     let handler = get(forward_to_monitor).with_state(monitor);
     MONITOR_PATHS.iter().fold(Router::new(), |router, path| router.route(path, handler.clone()))
 }
@@ -129,16 +136,37 @@ async fn events(
 }
 
 async fn forward_to_monitor(
-    State(monitor): State<Arc<OnceLock<Monitor>>>,
+    State(monitor): State<Arc<NodeMonitor>>,
     request: axum::extract::Request,
 ) -> Response {
-    match monitor.get() {
+    match monitor.joined.get() {
         Some(monitor) => {
             TowerToHyperService::new(monitor.router::<()>()).call(request).await.into_response()
         }
         None if request.uri().path() == "/healthz" => "live\n".into_response(),
+        None if request.uri().path() == "/metrics" => {
+            let media_type = "text/plain; version=0.0.4; charset=utf-8";
+            ([(header::CONTENT_TYPE, media_type)], metrics_during_join(&monitor.cluster)).into_response()
+        }
         None => (StatusCode::SERVICE_UNAVAILABLE, "joining\n").into_response(),
     }
+}
+
+/// Returns those series of [`Monitor::metrics`] that have a value before the join completes.
+fn metrics_during_join(cluster: &str) -> String {
+    let group = cluster.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
+    let gauges = [
+        ("joined", "1 if the first join has completed.", 0),
+        ("live", "0 if the member should be restarted.", 1),
+        ("ready", "1 if the member is ready for work.", 0),
+    ];
+    let format = |(name, help, value)| {
+        format!(
+            "# HELP rgroups_{name} {help}\n# TYPE rgroups_{name} gauge\n\
+             rgroups_{name}{{group=\"{group}\"}} {value}\n"
+        )
+    };
+    gauges.map(format).concat()
 }
 
 async fn act(

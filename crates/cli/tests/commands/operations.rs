@@ -72,12 +72,26 @@ fn monitor_port_serves_no_snapshot() {
     let mut node = Net::tcp(RGROUPS).start("node", "A", &["--voters=1", "--http-monitor=0"]);
     let (_, line) = node.find(TIMEOUT, |v| v["type"] == "monitor");
     let url = line["url"].as_str().unwrap();
-    for (path, text) in [("healthz", "live"), ("readyz", "ready"), ("metrics", "rgroups_live")] {
+    for (path, text) in [("healthz", "live"), ("readyz", "ready"), ("metrics", "rgroups_joined{group=\"demo\"} 1\n")] {
         await_response(&format!("{url}{path}"), 200, text);
     }
     for path in ["", "api/v1", "api/v1/cluster", "api/v1/events"] {
         assert_eq!(get(&format!("{url}{path}")).0, 404, "{path}");
     }
+}
+
+#[test]
+fn joining_node_exports_metrics() {
+    // Discovery cannot use this directory, so the node never founds a group.
+    let line = "--json node a\"b --voters=1 --http-monitor=0 --discovery=file:///dev/null/x --insecure \
+                -DTCP.bind_addr=127.0.0.1 -DTCP.bind_port=0";
+    let mut node = RGROUPS.start(&line.split(' ').collect::<Vec<_>>());
+    let (_, line) = node.find(TIMEOUT, |v| v["type"] == "monitor");
+    let url = line["url"].as_str().unwrap();
+    let (status, metrics) = get(&format!("{url}metrics"));
+    assert_eq!(status, 200);
+    assert!(metrics.contains("\nrgroups_joined{group=\"a\\\"b\"} 0\n"), "{metrics}");
+    assert_eq!(get(&format!("{url}readyz")), (503, "joining\n".into()));
 }
 
 #[test]

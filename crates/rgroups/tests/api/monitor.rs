@@ -35,6 +35,19 @@ fn minority_is_live_but_not_ready() {
 }
 
 #[test]
+fn coordinator_fingerprint_changes_in_a_split_but_not_in_a_join() {
+    simulate(async |net| {
+        let (hosts, [a, b]) = start(&net, |builder| builder).await;
+        let before = value(&a, "coordinator_fingerprint").await;
+        net.host("C").builder().join("test").await.unwrap().close().await.unwrap();
+        assert_eq!(value(&b, "coordinator_fingerprint").await, before);
+        net.partition(&hosts[..1], &hosts[1..]);
+        sleep(secs(60)).await;
+        assert_ne!(value(&b, "coordinator_fingerprint").await, before);
+    });
+}
+
+#[test]
 fn stalled_and_stopped_members_are_not_live() {
     simulate(async |net| {
         let ([host], [a]) = start(&net, |builder| builder).await;

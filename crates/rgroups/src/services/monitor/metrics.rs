@@ -92,6 +92,8 @@ fn collect(
     scrape.gauge("live", "0 if the member should be restarted.", is_live)?;
     let is_ready = state.as_ref().is_some_and(|(report, _)| report.not_ready.is_empty());
     scrape.gauge("ready", "1 if the member is ready for work.", is_ready)?;
+    // `rgroups node` exports 0 until it has a monitor.
+    scrape.gauge("joined", "1 if the first join has completed.", true)?;
     shared.timings.register(&scrape.0)?;
     if let Some((report, inspection)) = state {
         let help = "Time that the event loop took to respond to this scrape.";
@@ -113,6 +115,9 @@ fn store_health(scrape: &Scrape, shared: &Shared) -> Result<()> {
 
     let Some(service) = shared.services.get::<StoreService>() else { return Ok(()) };
     let status = service.status();
+    let id = status.id.map(|id| id.to_string());
+    let series = id.iter().map(|id| ([id.as_str()], 1.0));
+    scrape.gauges(("store_info", "Always 1."), ["id"], series)?;
     let help = "Duration of this member's last sync, or of a longer one in progress.";
     scrape.gauge("store_sync_seconds", help, service.sync_time().as_secs_f64())?;
     let has_failed = status.role == StoreRole::Failed;
@@ -158,6 +163,8 @@ fn membership(scrape: &Scrape, shared: &Shared, report: &MemberReport) -> Result
     let fingerprint = ((id.creator.0.msb >> 32) as u32).wrapping_add(id.id as u32);
     let help = "Equal at members that have installed the same view.";
     scrape.gauge("view_fingerprint", help, fingerprint)?;
+    let help = "Equal at members that have the same coordinator.";
+    scrape.gauge("coordinator_fingerprint", help, (view.coordinator().0.msb >> 32) as u32)?;
     scrape.gauge("view_members", "Members in the view.", view.members().len() as f64)?;
     let is_coordinator = view.coordinator() == shared.local;
     scrape.gauge("is_coordinator", "1 if this member is the coordinator.", is_coordinator)?;
