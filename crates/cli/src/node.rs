@@ -11,7 +11,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) async fn run(a: &NodeArgs, json: bool) -> Result<u8, Failure> {
     let config = a.join.connection.config()?;
     let builder = join::builder_with(&a.join, config.clone())?.administrative();
-    let monitor = Arc::new(web::NodeMonitor { cluster: a.cluster.clone(), joined: OnceLock::new() });
+    let monitor =
+        Arc::new(web::NodeMonitor { cluster: a.cluster.clone(), joined: OnceLock::new() });
     if let Some(address) = a.http.http {
         // Listen before the join, so that a probe can tell a joining node from a dead one.
         let (listener, address) = web::bind(address).await?;

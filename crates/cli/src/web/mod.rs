@@ -95,11 +95,7 @@ pub(crate) fn print_page_url(address: SocketAddr, json: bool) {
 }
 
 /// Like [`spawn`], but serves only metrics and health.
-pub(crate) fn spawn_monitor(
-    listener: TcpListener,
-    hosts: &[String],
-    monitor: Arc<NodeMonitor>,
-) {
+pub(crate) fn spawn_monitor(listener: TcpListener, hosts: &[String], monitor: Arc<NodeMonitor>) {
     spawn_router(listener, hosts, monitor_routes(monitor));
 }
 
@@ -146,7 +142,8 @@ async fn forward_to_monitor(
         None if request.uri().path() == "/healthz" => "live\n".into_response(),
         None if request.uri().path() == "/metrics" => {
             let media_type = "text/plain; version=0.0.4; charset=utf-8";
-            ([(header::CONTENT_TYPE, media_type)], metrics_during_join(&monitor.cluster)).into_response()
+            ([(header::CONTENT_TYPE, media_type)], metrics_during_join(&monitor.cluster))
+                .into_response()
         }
         None => (StatusCode::SERVICE_UNAVAILABLE, "joining\n").into_response(),
     }

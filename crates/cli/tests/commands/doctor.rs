@@ -318,6 +318,35 @@ fn proxy_without_a_member_is_not_taken_for_another_version() {
 }
 
 #[test]
+fn healthy_group_has_no_warning_or_failure() {
+    for net in [Net::udp(RGROUPS), Net::tcp(RGROUPS)] {
+        let mut a = net.start("chat", "A", &[]);
+        a.view(TIMEOUT, &["A"]);
+        let mut problems = lines(&on_net(&net, &[]));
+        // These warnings depend on the machine that runs the test.
+        let is_about_host =
+            |line: &Value| ["bind", "buffers", "clock", "cpu"].iter().any(|t| line["topic"] == *t);
+        problems.retain(|line| {
+            line["kind"] == "fail" || line["kind"] == "warn" && !is_about_host(line)
+        });
+        assert!(problems.is_empty(), "{problems:?}");
+    }
+}
+
+#[test]
+fn port_is_a_failure_only_if_it_is_taken() {
+    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+    for (port, fails) in [(taken.local_addr().expect("bound").port(), true), (0, false)] {
+        let line = format!(
+            "--json doctor --transport=tcp -DTCP.bind_addr=127.0.0.1 -DTCP.port_range=0 \
+             -DTCP.bind_port={port} -DTCPPING.port_range=0 --hosts=127.0.0.1:9"
+        );
+        let ended = RGROUPS.run(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(texts(&ended, "fail", "ports").len(), usize::from(fails), "{ended:?}");
+    }
+}
+
+#[test]
 fn doctor_causes_no_warning_at_a_member() {
     let net = Net::tcp(RGROUPS);
     let mut a = net.start("chat", "A", &[]);

@@ -72,7 +72,11 @@ fn monitor_port_serves_no_snapshot() {
     let mut node = Net::tcp(RGROUPS).start("node", "A", &["--voters=1", "--http-monitor=0"]);
     let (_, line) = node.find(TIMEOUT, |v| v["type"] == "monitor");
     let url = line["url"].as_str().unwrap();
-    for (path, text) in [("healthz", "live"), ("readyz", "ready"), ("metrics", "rgroups_joined{group=\"demo\"} 1\n")] {
+    for (path, text) in [
+        ("healthz", "live"),
+        ("readyz", "ready"),
+        ("metrics", "rgroups_joined{group=\"demo\"} 1\n"),
+    ] {
         await_response(&format!("{url}{path}"), 200, text);
     }
     for path in ["", "api/v1", "api/v1/cluster", "api/v1/events"] {

@@ -1,0 +1,103 @@
+//! Warnings about joins, leaves and failures.
+
+use crate::{contrast, join, secs, start, wait, warnings};
+use rgroups::testing::Host;
+use rgroups::{Config, Message};
+
+#[test]
+fn rollout_with_short_commands_causes_no_warning() {
+    for config in [Config::udp(), Config::tcp([])] {
+        let logged = warnings(async |net| {
+            let replica =
+                |host: &Host| host.builder_with(config.clone()).voters(3).data_dir("store");
+            let jobs = net.host("jobs");
+            let (hosts, members) = start(&net, replica).await;
+            let mut restarted = Vec::new();
+            for (host, member) in hosts.iter().zip(members) {
+                let job =
+                    join(jobs.builder_with(config.clone()).administrative().store_client()).await;
+                job.counter("runs").increment().await.unwrap();
+                job.send(Message::multicast("done")).await.unwrap();
+                job.close().await.unwrap();
+                member.shutdown(secs(30)).await.unwrap();
+                wait(2).await;
+                restarted.push(join(replica(host)).await);
+                wait(10).await;
+            }
+            wait(120).await;
+        });
+        assert!(logged.is_empty(), "{logged:#?}");
+    }
+}
+
+#[test]
+fn crash_is_logged_but_not_a_leave() {
+    contrast(&["RG0308"], async |net, crashes| {
+        let (hosts, [_a, _b, c]) = start(&net, Host::builder).await;
+        if crashes {
+            hosts[2].crash();
+        } else {
+            c.close().await.unwrap();
+        }
+        wait(90).await;
+    });
+}
+
+#[test]
+fn eviction_is_logged_but_not_a_leave() {
+    contrast(&["RG0315", "RG0317"], async |net, evicts| {
+        let (_, [a, _b, c]) = start(&net, Host::builder).await;
+        if evicts {
+            a.evict(c.address(), "test").await.unwrap();
+        } else {
+            c.close().await.unwrap();
+        }
+        wait(90).await;
+    });
+}
+
+#[test]
+fn leave_is_logged_only_if_messages_are_unconfirmed() {
+    contrast(&["RG0309"], async |net, is_cut_off| {
+        let (hosts, [_a, _b, c]) = start(&net, Host::builder).await;
+        if is_cut_off {
+            net.partition(&hosts[..2], &hosts[2..]);
+        }
+        c.send(Message::multicast("last")).await.unwrap();
+        assert_eq!(c.close().await.is_err(), is_cut_off);
+    });
+}
+
+#[test]
+fn groups_that_meet_are_logged_only_if_their_stacks_differ() {
+    contrast(&["RG0313"], async |net, differs| {
+        let [left, right] = net.hosts(["A", "B"]);
+        net.partition([&left], [&right]);
+        let config =
+            if differs { Config::udp().with_total_order().unwrap() } else { Config::udp() };
+        let (a, _b) = (join(left.builder()).await, join(right.builder_with(config)).await);
+        net.heal();
+        wait(120).await;
+        assert_eq!(a.view().members().len(), if differs { 1 } else { 2 });
+    });
+}
+
+#[test]
+fn neighbour_is_logged_only_if_its_cluster_differs() {
+    contrast(&["RG0441"], async |net, differs| {
+        let _a = join(net.host("A").builder()).await;
+        let cluster = if differs { "other" } else { "test" };
+        let _b = net.host("B").builder().join(cluster).await.unwrap();
+        wait(60).await;
+    });
+}
+
+#[test]
+fn view_is_logged_only_if_a_member_lacks_view_synchrony() {
+    contrast(&["RG0419"], async |net, is_mixed| {
+        let config = |is_on: bool| Config::udp().set("GMS", "view_synchrony", &is_on.to_string());
+        let _a = join(net.host("A").builder_with(config(true).unwrap())).await;
+        let _b = join(net.host("B").builder_with(config(!is_mixed).unwrap())).await;
+        wait(10).await;
+    });
+}
