@@ -61,8 +61,10 @@ pub(super) fn observe(
     // Next to a working group, rejected traffic probably comes from another cluster.
     let kind = if views.is_empty() { Kind::Fail } else { Kind::Warn };
     for (why, traffic) in rgroups::block_on(observer.rejected()) {
-        if why != Rejection::Replayed {
-            let from = traffic.from.map_or_else(|| "a peer".to_owned(), |at| at.to_string());
+        let from = traffic.from.map_or_else(|| "a peer".to_owned(), |at| at.to_string());
+        if why == Rejection::UnknownProtocol {
+            findings.add(Finding::new(Kind::Note, "ports", format!("{from}: {}", traffic.what)));
+        } else if why != Rejection::Replayed {
             findings.add(security::mismatch(kind, &from, &traffic.what));
         }
     }
@@ -89,13 +91,20 @@ pub(super) fn check_advertised(
     let members: BTreeSet<_> = members.chain(respondents).collect();
     let (names, addresses): (Vec<&str>, Vec<SocketAddr>) = members.into_iter().unzip();
     let mut findings = Vec::new();
-    for (name, (at, outcome)) in names.iter().zip(connect::reach(&addresses, local_ip)) {
+    for (name, (at, outcome)) in names.iter().zip(connect::find_listeners(&addresses, local_ip)) {
         if matches!(outcome, connect::Outcome::Refused | connect::Outcome::Unreachable) {
             let text = format!(
                 "{} advertises {at}, which accepts no connection from {local_ip}",
                 escaped(name)
             );
             let remedy = "unless that member has just stopped, correct its bind_addr or external_addr, or open the port";
+            findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
+        } else if matches!(outcome, connect::Outcome::Unserved) {
+            let text = format!(
+                "{} advertises {at}, which accepts connections from {local_ip} but does not serve them",
+                escaped(name)
+            );
+            let remedy = "unless that member is frozen or has just stopped, a proxy cannot reach it: correct its bind_addr or external_addr";
             findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
         }
     }
