@@ -115,7 +115,7 @@ mod watch;
 
 pub use channel::events::Events;
 pub use channel::{
-    AckOptions, AnnotationsTooLarge, Channel, ChannelBuilder, Driver, Pump, RoleViews,
+    AckOptions, AnnotationsTooLarge, Channel, ChannelBuilder, DrainGuard, Driver, Pump, RoleViews,
     ShutdownGuard, SyncEnd, SyncLevel, SyncOutcome, Views,
 };
 pub use config::{Config, ConfigLoader};

@@ -654,7 +654,7 @@ impl ChannelBuilder {
         let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.commands.push(Request::Command(Command::Connect { cluster }));
-        let owner = Arc::new(Owner { shared });
+        let owner = Arc::new(Owner::new(shared));
         for extension in &self.extensions {
             extension.start(&owner, seed.rotate_left(32))?;
         }

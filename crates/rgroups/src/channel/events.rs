@@ -279,7 +279,7 @@ mod tests {
         };
         let shared = Arc::new(shared);
         Routes::add(&shared, &shared.routes.events);
-        Events::new(Arc::new(Owner { shared }))
+        Events::new(Arc::new(Owner::new(shared)))
     }
 
     impl Events {

@@ -4,6 +4,7 @@
 mod admin;
 mod annotations;
 mod builder;
+mod drain_delay;
 pub(crate) mod events;
 mod evict;
 #[cfg(feature = "unstable")]
@@ -25,6 +26,7 @@ pub(crate) use builder::Extension;
 #[cfg(feature = "store")]
 pub(crate) use builder::Wait;
 pub use builder::{ChannelBuilder, Driver};
+pub use drain_delay::DrainGuard;
 pub use pump::Pump;
 pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 pub use tasks::ShutdownGuard;
@@ -33,7 +35,9 @@ pub use views::{RoleViews, Views};
 use crate::driver::shared::Shared;
 use crate::types::cursor::Cursor;
 use crate::types::stats::{Gauges, SendWindow, Stats};
+use crate::watch::Watch;
 use crate::{Address, Config, SendError, View};
+use drain_delay::DrainDelay;
 use rgroups_core::node::QueueId;
 use rgroups_core::wire::route::RAW;
 use rgroups_core::{OpId, SendRefusal, ServiceRequest};
@@ -58,6 +62,13 @@ pub struct Channel {
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub(crate) shared: Arc<Shared>,
+    drain_delay: Arc<Watch<DrainDelay>>,
+}
+
+impl Owner {
+    fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, drain_delay: Arc::default() }
+    }
 }
 
 impl Drop for Owner {

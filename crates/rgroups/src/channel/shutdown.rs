@@ -59,6 +59,9 @@ impl Channel {
     ///    Subscriptions and [`Events`](crate::Events) may consume the messages that have arrived. The
     ///    drain gives a subscription that was never polled 100 ms, and then only logs `RG0455`. It ignores the streams
     ///    that the calling task reads, and `Events` that were never polled.
+    ///
+    ///    A host of shards first hands them over, and keeps accepting all RPCs meanwhile; see
+    ///    [`Channel::delay_drain`].
     /// 2. **Release.** Remaining lock guards are marked as lost, and their locks are released. If the
     ///    drain has timed out, the locks expire after their lease instead. A voter of the store hands
     ///    its seat over. That takes at most 10 s, unless the store would lose its majority.
@@ -94,8 +97,11 @@ impl Channel {
         until: Option<Time>,
     ) -> Result<(), CloseError> {
         let shared = self.shared();
-        let began = shared.clock.now();
+        let requested = shared.clock.now();
         let leave = Leave(shared, until);
+        self.wait_for_drain_guards(requested + drain / 3 * 2).await;
+        let began = shared.clock.now();
+        let drain = drain.saturating_sub(began.since(requested));
         let takes_one_way_calls = shared.routes.one_way_calls.load(Ordering::Relaxed) > 0;
         // The grace period counts as a request, so that no leadership passes during it.
         let in_flight = shared.work.begin_request();
@@ -126,7 +132,7 @@ impl Channel {
             Some(error) => Err(error.clone()),
             None if !is_drained && running > 0 => Err(CloseError::Abandoned { running }),
             None if status == ChannelStatus::Unconfirmed => {
-                Err(CloseError::Unconfirmed(shared.clock.now().since(began)))
+                Err(CloseError::Unconfirmed(shared.clock.now().since(requested)))
             }
             None if messages > 0 => Err(CloseError::Unconsumed { messages }),
             None => Ok(()),

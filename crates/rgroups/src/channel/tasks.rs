@@ -54,8 +54,8 @@ impl Channel {
         }
     }
 
-    /// Waits until a [shutdown](Channel::shutdown) has begun, or the member has ended in another way. The
-    /// future does not keep the member in the group.
+    /// Waits until the drain of a [shutdown](Channel::shutdown) has begun, or the member has ended in another
+    /// way. The future does not keep the member in the group.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

@@ -1,6 +1,7 @@
 //! The building blocks for services: join hooks, background tasks and annotations.
 
 use crate::simulated::{begin, join, ms, secs, simulate, size, until};
+use rgroups::rpc::{CallError, Method, RpcError};
 use rgroups::{Channel, CloseError, ConnectError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -51,6 +52,50 @@ fn shutdown_waits_for_a_guard_until_its_timeout() {
         let b = join(net.host("B").builder()).await;
         let _guard = b.delay_shutdown();
         assert_eq!(b.shutdown(secs(4)).await, Err(CloseError::Abandoned { running: 1 }));
+    });
+}
+
+#[test]
+fn member_accepts_calls_while_a_guard_delays_its_drain() {
+    const PING: Method<(), ()> = Method::new("ping");
+    for drops_guard in [true, false] {
+        simulate(async |net| {
+            let caller = join(net.host("caller").builder()).await;
+            let a = join(net.host("A").builder().serve(PING, async |_, ()| Ok(()))).await;
+            let (drain_guard, shutdown_guard) = (a.delay_drain(), a.delay_shutdown());
+            drop(begin(drain_guard.shutdown_requested()).await);
+
+            // The drain has 9 s, of which the guard can take 6 s.
+            let shutdown = tokio::spawn({
+                let a = a.clone();
+                async move { a.shutdown(secs(11)).await }
+            });
+            assert_eq!(drain_guard.shutdown_requested().await, secs(6));
+            sleep(secs(5)).await;
+            assert_eq!(caller.call(a.address(), PING, &()).await, Ok(()));
+
+            if drops_guard {
+                drop(drain_guard);
+                sleep(ms(100)).await;
+            } else {
+                sleep(ms(1_100)).await;
+                assert_eq!(drain_guard.shutdown_requested().await, secs(0));
+            }
+            let refusal = CallError::Rpc(RpcError::ShuttingDown(a.address()));
+            assert_eq!(caller.call(a.address(), PING, &()).await, Err(refusal));
+            drop(shutdown_guard);
+            assert_eq!(shutdown.await.unwrap(), Ok(()));
+        });
+    }
+}
+
+#[test]
+fn delayed_drain_does_not_extend_the_timeout() {
+    simulate(async |net| {
+        let a = join(net.host("A").builder()).await;
+        let (_guards, began) = ((a.delay_drain(), a.delay_shutdown()), net.elapsed());
+        assert_eq!(a.shutdown(secs(11)).await, Err(CloseError::Abandoned { running: 1 }));
+        assert!((secs(9)..secs(10)).contains(&(net.elapsed() - began)));
     });
 }
 
