@@ -1,5 +1,6 @@
 //! Calls by key.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::directory::Directory;
-use super::nested::{self, NestedCall};
+use super::holders::Holders;
 use super::placement::{Hosts, shard_of};
 use super::protocol::{Rejection, Request, carrier};
 use super::wait::{Watched, until, within};
-use super::{KeyCallError, Layout, ShardError, Shards, report};
+use super::{KeyCallError, Layout, ShardError, Shards, nesting, report};
 
 /// The delay before a call's first retry. It doubles with each further one, and ends when the hosts change.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -27,6 +28,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 const LAST_PART_DIVISOR: u32 = 16;
 /// How often a request of an idempotent method is repeated although it may have run.
 const MAX_REPEATS: u32 = 2;
+/// The time for which calls go directly to the host that a redirect has named.
+const REDIRECT_TTL: Duration = Duration::from_secs(1);
 /// The pause between two attempts to load the directory.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
 
@@ -44,6 +47,7 @@ struct Inner {
     channel: Channel,
     layout: Layout,
     routing: Arc<Watched<Routing>>,
+    holders: Holders,
 }
 
 /// What the client knows about the directory.
@@ -53,7 +57,24 @@ struct Routing {
     hosts: Option<Result<Hosts, ShardError>>,
     /// Increases with each change of `hosts`.
     version: u64,
+    /// The shards that were last found at another host than their assignee.
+    redirects: BTreeMap<u32, Redirect>,
     is_dropped: bool,
+}
+
+#[derive(Debug)]
+struct Redirect {
+    holder: Address,
+    expires_at: Duration,
+}
+
+impl Routing {
+    /// Removes the redirect of a shard if it names `host`.
+    fn forget_redirect(&mut self, index: u32, host: Address) {
+        if self.redirects.get(&index).is_some_and(|redirect| redirect.holder == host) {
+            self.redirects.remove(&index);
+        }
+    }
 }
 
 impl Drop for Inner {
@@ -68,7 +89,8 @@ impl<K> Shards<K> {
     pub fn client(self, channel: &Channel) -> ShardClient<K> {
         let routing = Arc::<Watched<Routing>>::default();
         report::publish_client(channel, self.layout);
-        let inner = Inner { channel: channel.clone(), layout: self.layout, routing };
+        let holders = Holders::new(channel, self.layout);
+        let inner = Inner { channel: channel.clone(), layout: self.layout, routing, holders };
         let (own, layout, routing) = (channel.clone(), self.layout, Arc::clone(&inner.routing));
         channel.spawn(async move {
             let dropped = routing.wait_until(|routing| routing.is_dropped);
@@ -107,6 +129,8 @@ enum Attempt {
     Done(Address, Result<Bytes, Bytes>),
     /// The request has not run. The error is the call's if no later attempt gets further.
     NotRun(Failure),
+    /// Like `NotRun`, and this host probably owns the shard.
+    Redirected(Address, Failure),
     /// The owner was lost while the request may have been running.
     Interrupted(Failure),
     Failed(Failure),
@@ -158,8 +182,8 @@ impl<K: Serialize> ShardClient<K> {
         let unencodable = |why| RpcError::Encode { reason: format!("{why}") };
         let key = Cbor::encode(key).map_err(unencodable)?.into();
         let args = C::encode(args).map_err(unencodable)?.into();
-        let Layout { name, count } = self.inner.layout;
-        let request = Request(name.to_owned(), count, key, args);
+        let Layout { name_hash, count, .. } = self.inner.layout;
+        let request = Request { name_hash, count, depth: nesting::depth_of_call(), key, args };
         let repeats = if method.is_idempotent() { MAX_REPEATS } else { 0 };
         let outcome = self.inner.call(carrier(method), &request, repeats, options).await;
         let (from, result) = outcome.map_err(Failure::widen)?;
@@ -181,35 +205,46 @@ impl Inner {
         mut repeats: u32,
         RoutedOptions { timeout, headers, .. }: RoutedOptions,
     ) -> Result<(Address, Result<Bytes, Bytes>), Failure> {
-        let index = shard_of(&request.2, self.layout.count);
+        let index = shard_of(&request.key, self.layout.count);
         let began = self.channel.uptime();
         let remaining_time = || timeout.saturating_sub(self.channel.uptime() - began);
         let (mut remaining, mut backoff, mut interruption) = (timeout, MIN_BACKOFF, None);
+        let mut was_redirected = false;
         let failure = loop {
-            let (assignee, version) = self.assignee(index);
-            let nested = nested::start(&NestedCall {
-                from: self.channel.address(),
-                assignee: assignee.as_ref().ok().copied(),
-                index,
-                method: method.name(),
-                request,
-                headers: &headers,
-                timeout: remaining,
-            });
-            let attempt = match (nested, assignee) {
-                (Some(response), _) => self.classify(self.channel.address(), index, response.await),
-                (None, _) if !self.channel.is_open() => Attempt::Failed(RpcError::Closed.into()),
-                (None, Ok(host)) => {
+            let (target, version) = self.target(index);
+            let attempt = match target {
+                _ if !self.channel.is_open() => Attempt::Failed(RpcError::Closed.into()),
+                Ok(host) => {
                     let options = CallOptions::default()
                         .with_timeout(remaining)
                         .with_headers(headers.clone());
                     let result = self.channel.call_with(host, method, request, options).await;
-                    self.classify(host, index, result)
+                    let attempt = self.classify(host, index, result);
+                    if !matches!(attempt, Attempt::Done(..)) {
+                        self.routing.lock().forget_redirect(index, host);
+                    }
+                    attempt
                 }
-                (None, Err(attempt)) => attempt,
+                // The last hosts may be waiting for the handler that makes this call.
+                Err(Attempt::NotRun(failure)) if request.depth > 0 => {
+                    let holder = Box::pin(self.holders.get(index));
+                    match within(&self.channel, remaining, holder).await.flatten() {
+                        Some(holder) => Attempt::Redirected(holder, failure),
+                        None => Attempt::NotRun(failure),
+                    }
+                }
+                Err(attempt) => attempt,
             };
+            // Only a redirect that follows another waits, because two hosts may name each other.
+            let follows_redirect = was_redirected;
+            was_redirected = matches!(attempt, Attempt::Redirected(..));
             let failure = match attempt {
                 Attempt::Done(host, result) => return Ok((host, result)),
+                Attempt::Redirected(holder, failure) => {
+                    let expires_at = self.channel.uptime() + REDIRECT_TTL;
+                    self.routing.lock().redirects.insert(index, Redirect { holder, expires_at });
+                    failure
+                }
                 Attempt::NotRun(failure) => failure,
                 Attempt::Interrupted(failure) if repeats > 0 => {
                     repeats -= 1;
@@ -218,9 +253,11 @@ impl Inner {
                 }
                 Attempt::Interrupted(failure) | Attempt::Failed(failure) => break failure,
             };
-            let changed = self.routing.wait_until(|routing| routing.version != version);
-            within(&self.channel, backoff.min(remaining_time()), changed).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
+            if !was_redirected || follows_redirect {
+                let changed = self.routing.wait_until(|routing| routing.version != version);
+                within(&self.channel, backoff.min(remaining_time()), changed).await;
+                backoff = MAX_BACKOFF.min(backoff * 2);
+            }
             remaining = remaining_time();
             if remaining <= timeout / LAST_PART_DIVISOR {
                 break failure;
@@ -229,10 +266,16 @@ impl Inner {
         Err(interruption.filter(|_| !failure.may_have_run()).unwrap_or(failure))
     }
 
-    /// Returns the host to which a shard is assigned, and the version of that knowledge.
-    fn assignee(&self, index: u32) -> (Result<Address, Attempt>, u64) {
+    /// Returns the host that should get the next request of a shard, and the version of the directory.
+    fn target(&self, index: u32) -> (Result<Address, Attempt>, u64) {
         let name = self.layout.name;
-        let routing = self.routing.lock();
+        let mut routing = self.routing.lock();
+        if let Some(redirect) = routing.redirects.get(&index) {
+            if self.channel.uptime() < redirect.expires_at {
+                return (Ok(redirect.holder), routing.version);
+            }
+            routing.redirects.remove(&index);
+        }
         let assignee = match &routing.hosts {
             Some(Ok(hosts)) => {
                 hosts.assignee(index).ok_or(Attempt::NotRun(ShardError::NoHost { name }.into()))
@@ -256,19 +299,23 @@ impl Inner {
         index: u32,
         result: Result<Bytes, CallError<Rejection>>,
     ) -> Attempt {
-        let Layout { name, count: own } = self.layout;
+        let Layout { name, count: own, .. } = self.layout;
         let host = || match self.channel.name_of(from) {
             Some(name) => name.escape_debug().to_string(),
             None => from.to_string(),
         };
-        let unavailable = |reason: String| {
-            Attempt::NotRun(ShardError::Unavailable { name, index, host: host(), reason }.into())
-        };
+        let not_served =
+            |reason: String| ShardError::Unavailable { name, index, host: host(), reason }.into();
+        let unavailable = |reason: String| Attempt::NotRun(not_served(reason));
         match result {
             Ok(value) => Attempt::Done(from, Ok(value)),
             Err(CallError::Handler(rejection)) => match rejection {
                 Rejection::Handler(error) => Attempt::Done(from, Err(error)),
                 Rejection::Unavailable(reason) => unavailable(reason),
+                Rejection::Redirect(holder) => Attempt::Redirected(
+                    Address::from_bits(holder),
+                    not_served("it waits for the previous owner to release the shard".to_owned()),
+                ),
                 Rejection::Lost => Attempt::Interrupted(
                     ShardError::OwnershipLost { name, index, host: host() }.into(),
                 ),

@@ -65,6 +65,10 @@ impl Layout {
         format!("rgroups.shards/{}", self.name)
     }
 
+    pub(super) fn lock_name(self, index: u32) -> String {
+        format!("{}/{index}", self.store_name())
+    }
+
     /// Returns the key under which the metadata of a host has its count.
     pub(super) fn metadata_key(self) -> String {
         format!("shards/{}", self.name)

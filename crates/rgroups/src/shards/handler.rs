@@ -4,16 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rgroups::{Availability, Channel};
+use rgroups::Channel;
 
+use super::hosted::HostedShards;
 use super::placement::shard_of;
 use super::protocol::Rejection;
-use super::slot::{Ownership, Phase, Slot};
-use super::supervisor::HostedShards;
-use super::wait::{Watched, until, within};
+use super::slot::{Ownership, Slot};
+use super::wait::{Watched, first, until, within};
+use super::{holders, nesting};
 
 pub(super) fn not_assigned() -> Rejection {
     Rejection::Unavailable("it is assigned to another host".to_owned())
+}
+
+/// What decides when a request may start.
+pub(super) struct Admission {
+    pub(super) method_index: usize,
+    pub(super) key: Bytes,
+    pub(super) depth: u32,
+    /// The most time for all waits together.
+    pub(super) max_wait: Duration,
 }
 
 /// A request's place in the queue of its key.
@@ -24,8 +34,8 @@ struct QueuedRequest<'a, S> {
 }
 
 impl<'a, S> QueuedRequest<'a, S> {
-    fn new(slot: &'a Watched<Slot<S>>, key: Bytes) -> Self {
-        let mut state = slot.lock();
+    /// `state` is the locked `slot`.
+    fn new(slot: &'a Watched<Slot<S>>, state: &mut Slot<S>, key: Bytes) -> Self {
         let queue = state.keys.entry(key.clone()).or_default();
         queue.requests += 1;
         Self { slot, key, turn: Arc::clone(&queue.turn) }
@@ -44,112 +54,119 @@ impl<S> Drop for QueuedRequest<'_, S> {
 }
 
 /// Counts a handler, for which a handover waits.
-pub(super) struct RunningHandler<S> {
-    hosted: Arc<HostedShards<S>>,
-    index: u32,
+struct RunningHandler<'a, S> {
+    slot: &'a Watched<Slot<S>>,
+    depth: u32,
     ownership: Arc<Ownership<S>>,
 }
 
-impl<S> RunningHandler<S> {
-    /// Returns `None` if `admit` finds no ownership.
-    fn start(
-        hosted: &Arc<HostedShards<S>>,
-        index: u32,
-        admit: fn(&Slot<S>) -> Option<&Arc<Ownership<S>>>,
-    ) -> Option<Self> {
-        let mut slot = hosted.slots[index as usize].lock();
-        let ownership = Arc::clone(admit(&slot)?);
-        slot.running += 1;
-        Some(Self { hosted: Arc::clone(hosted), index, ownership })
-    }
-
-    pub(super) fn start_nested(hosted: &Arc<HostedShards<S>>, index: u32) -> Option<Self> {
-        Self::start(hosted, index, Slot::serving_nested)
+impl<'a, S> RunningHandler<'a, S> {
+    /// Returns `None` if the shard does not admit the request.
+    fn start(slot: &'a Watched<Slot<S>>, depth: u32) -> Option<Self> {
+        let mut state = slot.lock();
+        let ownership = Arc::clone(state.admitting(depth)?);
+        *state.running.entry(depth).or_default() += 1;
+        Some(Self { slot, depth, ownership })
     }
 }
 
-impl<S> Drop for RunningHandler<S> {
+impl<S> Drop for RunningHandler<'_, S> {
     fn drop(&mut self) {
-        let slot = &self.hosted.slots[self.index as usize];
-        let mut state = slot.lock();
-        state.running -= 1;
-        if state.running == 0 && state.serving().is_none() {
+        let mut state = self.slot.lock();
+        let Some(count) = state.running.get_mut(&self.depth) else { return };
+        *count -= 1;
+        if *count > 0 {
+            return;
+        }
+        state.running.remove(&self.depth);
+        if state.serving().is_none() {
             drop(state);
-            slot.modify(|_| ());
+            self.slot.modify(|_| ());
         }
     }
 }
 
-/// Waits for the shard of `key`, the key's turn and a slot of the method, in all for at most `max_wait`.
-/// Then runs `job`. A `nested` request has been admitted to the shard already.
+/// Waits for the shard, the key's turn and a slot of the method. Then runs `job`.
 pub(super) async fn run<S, F: Future>(
-    hosted: &Arc<HostedShards<S>>,
-    method_index: usize,
-    key: Bytes,
-    max_wait: Duration,
-    nested: Option<RunningHandler<S>>,
+    hosted: &HostedShards<S>,
+    Admission { method_index, key, depth, max_wait }: Admission,
     job: impl FnOnce(Arc<S>) -> F,
 ) -> Result<F::Output, Rejection> {
     let (channel, index) = (&hosted.channel, shard_of(&key, hosted.settings.layout.count));
     let slot = &hosted.slots[index as usize];
-    let queued = QueuedRequest::new(slot, key);
-    let is_nested = nested.is_some();
-    let has_waited_for_shard = !is_nested && is_arriving(&slot.lock());
+    let (queued, has_waited_for_shard) = {
+        let mut state = slot.lock();
+        (QueuedRequest::new(slot, &mut state, key), state.admitting(depth).is_none())
+    };
     let admission = async {
+        if has_waited_for_shard {
+            // Boxing keeps the future of all other requests small.
+            Box::pin(wait_for_shard(hosted, index, depth)).await?;
+        }
         let turns =
             async { (queued.turn.lock().await, hosted.methods[method_index].acquire().await) };
-        if is_nested {
-            return Some(turns.await);
-        }
-        slot.wait_until(|slot| !is_arriving(slot)).await;
-        until(slot.wait_until(|slot| slot.serving().is_none()), turns).await
+        let stopped = slot.wait_until(|slot| slot.admitting(depth).is_none());
+        let turns = until(stopped, turns).await.ok_or_else(handing_over)?;
+        let running = RunningHandler::start(slot, depth).ok_or_else(handing_over)?;
+        Ok((turns, running))
     };
-    let Some(_turns) = within(channel, max_wait, admission).await.flatten() else {
-        if is_nested {
-            return Err(Rejection::Overloaded);
-        }
-        // A request that has spent its time on a handover says nothing about the load, and is repeated.
-        let otherwise = if has_waited_for_shard {
-            Rejection::Unavailable("it has only just loaded the shard".to_owned())
-        } else {
-            Rejection::Overloaded
-        };
-        return Err(rejection(channel, &slot.lock(), otherwise));
+    let Some(admitted) = within(channel, max_wait, admission).await else {
+        let slot = slot.lock();
+        return Err(match slot.admitting(depth) {
+            None => unavailable(channel, &slot),
+            // A request that has spent its time on a handover says nothing about the load, and is repeated.
+            Some(_) if has_waited_for_shard => {
+                Rejection::Unavailable("it has only just loaded the shard".to_owned())
+            }
+            Some(_) => Rejection::Overloaded,
+        });
     };
-    let Some(running) = nested.or_else(|| RunningHandler::start(hosted, index, Slot::serving))
-    else {
-        return Err(rejection(channel, &slot.lock(), not_assigned()));
-    };
+    let (_turns, running) = admitted?;
     let Ownership { guard, state } = &*running.ownership;
     let mut has_started = false;
-    let result = guard.while_held(async {
+    let handling = async {
         has_started = true;
         job(Arc::clone(state)).await
-    });
-    match result.await {
+    };
+    match guard.while_held(nesting::scope(depth, handling)).await {
         Ok(output) => Ok(output),
         Err(_) if has_started => Err(Rejection::Lost),
         Err(loss) => Err(Rejection::Unavailable(loss.to_string())),
     }
 }
 
-/// Returns whether the shard is on its way to this member.
-fn is_arriving<S>(slot: &Slot<S>) -> bool {
-    slot.is_assigned && !matches!(slot.phase, Phase::Serving(_) | Phase::Failed(_))
+/// Waits while the shard moves. Fails if it then does not admit the request, or if another host still owns it.
+async fn wait_for_shard<S>(
+    hosted: &HostedShards<S>,
+    index: u32,
+    depth: u32,
+) -> Result<(), Rejection> {
+    let (channel, slot) = (&hosted.channel, &hosted.slots[index as usize]);
+    let other_holder = async {
+        loop {
+            slot.wait_until(Slot::is_acquiring).await;
+            if let Some(holder) = hosted.holders.get(index).await
+                && holder != channel.address()
+                && slot.lock().is_acquiring()
+            {
+                return Err(Rejection::Redirect(holder.to_bits()));
+            }
+            channel.sleep(holders::MAX_AGE).await;
+        }
+    };
+    let settled = slot.wait_for(|slot| match slot.admitting(depth) {
+        Some(_) => Some(Ok(())),
+        None if slot.is_moving() => None,
+        None => Some(Err(unavailable(channel, slot))),
+    });
+    first(settled, other_holder).await
 }
 
-/// Explains why a request has not started. Returns `otherwise` if the shard admits requests.
-fn rejection<S>(channel: &Channel, slot: &Slot<S>, otherwise: Rejection) -> Rejection {
-    let reason = match &slot.phase {
-        _ if !slot.is_assigned => return not_assigned(),
-        Phase::Serving(_) => return otherwise,
-        Phase::Failed(failure) => failure.clone(),
-        Phase::Loading => "it is still loading the shard".to_owned(),
-        Phase::Releasing(_) => "it is still saving the shard".to_owned(),
-        Phase::Idle | Phase::Acquiring => match channel.store_status() {
-            Some(status) if status.availability != Availability::Available => status.to_string(),
-            _ => "it waits for the previous owner to release the shard".to_owned(),
-        },
-    };
-    Rejection::Unavailable(reason)
+fn handing_over() -> Rejection {
+    Rejection::Unavailable("it is handing the shard over".to_owned())
+}
+
+/// Explains why a shard does not admit a request.
+fn unavailable<S>(channel: &Channel, slot: &Slot<S>) -> Rejection {
+    slot.obstacle(channel).map_or_else(not_assigned, Rejection::Unavailable)
 }

@@ -1,64 +1,34 @@
 //! Configures the hosting of shards, and adds it to a channel's builder.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rgroups::codec::{Cbor, Codec};
 use rgroups::rpc::{Caller, Method};
-use rgroups::{Address, Channel, ChannelBuilder};
+use rgroups::{Channel, ChannelBuilder};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::directory::Directory;
-use super::handler::RunningHandler;
-use super::protocol::{Rejection, Request, carrier};
-use super::supervisor::{self, HostedShards};
-use super::wait::Watched;
-use super::{Layout, Shard, ShardError, Shards, handler, nested};
+use super::handler::{self, Admission};
+use super::members::Members;
+use super::protocol::{Rejection, Request, carrier, claim_method};
+use super::settings::{Settings, TransferError};
+use super::{Layout, Shard, ShardError, Shards, supervisor};
 
-/// The error of a function that loads or saves a shard.
-pub type TransferError = Box<dyn std::error::Error + Send + Sync>;
-
-type Transfer<T> = Pin<Box<dyn Future<Output = Result<T, TransferError>> + Send>>;
-
-/// The members that a builder and its clones have started, while they host the shards.
-pub(super) type Members<S> = Arc<Watched<BTreeMap<Address, Arc<HostedShards<S>>>>>;
-
-type Handling = Pin<Box<dyn Future<Output = Result<Bytes, Rejection>> + Send>>;
-type Respond<S> = dyn Fn(Arc<HostedShards<S>>, Caller, Request, Option<RunningHandler<S>>) -> Handling
-    + Send
-    + Sync;
-
-/// A method whose types are erased.
-pub(super) struct HostedMethod<S> {
-    pub(super) name: &'static str,
-    pub(super) limit: usize,
-    pub(super) runs_to_completion: bool,
-    carrier: Method<Request, Bytes, Rejection>,
-    /// Decodes, admits and handles a request. The last argument is that of [`handler::run`].
-    pub(super) respond: Box<Respond<S>>,
-}
-
-/// The settings that all of a host's shards share.
-pub(super) struct Settings<S> {
-    pub(super) layout: Layout,
-    pub(super) load: Box<dyn Fn(Shard) -> Transfer<S> + Send + Sync>,
-    pub(super) save: Box<dyn Fn(Shard, Arc<S>) -> Transfer<()> + Send + Sync>,
-    pub(super) transfer_limit: usize,
-    pub(super) transfer_timeout: Duration,
-    pub(super) methods: Vec<HostedMethod<S>>,
-}
+/// Adds the handler of one method to a builder.
+type AddHandler = Box<dyn FnOnce(ChannelBuilder) -> ChannelBuilder + Send + Sync>;
 
 /// The part of a member that owns shards with keys of type `K`, each with a state of type `S`. Created by
 /// [`Shards::host`].
 #[must_use = "a host takes effect in `add_to`"]
 pub struct ShardHost<K, S> {
     settings: Settings<S>,
+    handlers: Vec<AddHandler>,
+    members: Members<S>,
     key: PhantomData<fn(K)>,
 }
 
@@ -90,9 +60,9 @@ impl<K> Shards<K> {
             save: Box::new(move |shard, state| Box::pin(save(shard, state))),
             transfer_limit: 128,
             transfer_timeout: Duration::from_secs(30),
-            methods: Vec::new(),
+            method_limits: Vec::new(),
         };
-        ShardHost { settings, key: PhantomData }
+        ShardHost { settings, handlers: Vec::new(), members: Members::default(), key: PhantomData }
     }
 }
 
@@ -116,35 +86,38 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
         C: Codec,
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let (method_index, handler) = (self.settings.methods.len(), Arc::new(handler));
-        let respond: Box<Respond<S>> = Box::new(move |hosted, caller, request, nested| {
-            let handler = Arc::clone(&handler);
-            Box::pin(async move {
-                let Request(_, _, encoded_key, args) = request;
+        let (layout, method_index) = (self.settings.layout, self.settings.method_limits.len());
+        let (members, handler) = (self.members.clone(), Arc::new(handler));
+        let respond = move |caller: Caller, request: Request| {
+            let (hosted, handler) = (members.get(caller.channel()), Arc::clone(&handler));
+            async move {
+                check_request(layout, &request)?;
+                let hosted = hosted.ok_or_else(handler::not_assigned)?;
                 let key =
-                    Cbor::decode(&encoded_key).map_err(|why| invalid("decode the key", why))?;
-                let args = C::decode(&args).map_err(|why| invalid("decode the arguments", why))?;
-                let max_wait = caller.remaining() / 2;
-                let outer = caller.clone();
+                    Cbor::decode(&request.key).map_err(|why| invalid("decode the key", why))?;
+                let args =
+                    C::decode(&request.args).map_err(|why| invalid("decode the arguments", why))?;
+                let admission = Admission {
+                    method_index,
+                    key: request.key,
+                    depth: request.depth,
+                    max_wait: caller.remaining() / 2,
+                };
                 let job = move |state| async move {
                     encode::<T, E, C>(handler(state, caller, key, args).await)
                 };
-                let handling =
-                    handler::run(&hosted, method_index, encoded_key, max_wait, nested, job);
-                nested::scope(&hosted, outer, handling).await?
-            })
-        });
-        self.settings.methods.push(HostedMethod {
-            name: method.name(),
-            limit: method.concurrency(),
-            runs_to_completion: method.runs_to_completion(),
-            carrier: carrier(method),
-            respond,
-        });
+                handler::run(&hosted, admission, job).await?
+            }
+        };
+        let carrier = carrier(method);
+        self.settings.method_limits.push(method.concurrency());
+        self.handlers.push(Box::new(move |builder| builder.serve(carrier, respond)));
         self
     }
 
     /// Sets how many shards this member loads at once, and how many it saves at once. Default: 128.
+    ///
+    /// A shard that must move stays with its owner, and is served, until both hosts have room for it.
     ///
     /// # Panics
     /// Panics if `shards` is 0.
@@ -161,33 +134,21 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
     }
 
     /// Makes the member of `builder` a host. It takes its share of the shards after its join, and hands them
-    /// over during its [shutdown](Channel::shutdown). Until then, the host keeps the member in the group.
+    /// over at the start of its [shutdown](Channel::shutdown), [before the drain](Channel::delay_drain). Until
+    /// then, the host keeps the member in the group.
     ///
     /// The host uses one entry of the member's [metadata](ChannelBuilder::metadata). The join fails with a
     /// [`ShardError`] if the member does not use the store, or if the cluster has another count. If that shows only
     /// later, as in a merge, the member logs RG0980 and takes no shards.
     pub fn add_to(self, mut builder: ChannelBuilder) -> ChannelBuilder {
-        let (settings, members) = (Arc::new(self.settings), Members::default());
+        let (settings, members) = (Arc::new(self.settings), self.members);
         let layout = settings.layout;
-        for (index, method) in settings.methods.iter().enumerate() {
-            let members = Arc::clone(&members);
-            builder = builder.serve(method.carrier, move |caller, request| {
-                let hosted = members.lock().get(&caller.channel().address()).cloned();
-                async move {
-                    check_request(layout, &request)?;
-                    let hosted: Arc<HostedShards<S>> = hosted.ok_or_else(handler::not_assigned)?;
-                    (hosted.settings.methods[index].respond)(
-                        Arc::clone(&hosted),
-                        caller,
-                        request,
-                        None,
-                    )
-                    .await
-                }
-            });
+        for add_handler in self.handlers {
+            builder = add_handler(builder);
         }
+        builder = serve_claims(builder, layout, members.clone());
         builder.metadata(layout.metadata_key(), layout.count.to_string()).on_join(move |channel| {
-            let (settings, members) = (Arc::clone(&settings), Arc::clone(&members));
+            let (settings, members) = (Arc::clone(&settings), members.clone());
             async move {
                 check_cluster(&channel, layout).await?;
                 supervisor::start(channel, settings, members);
@@ -197,14 +158,29 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
     }
 }
 
-fn check_request(layout: Layout, Request(name, count, ..): &Request) -> Result<(), Rejection> {
-    if name != layout.name {
+fn serve_claims<S: Send + Sync + 'static>(
+    builder: ChannelBuilder,
+    layout: Layout,
+    members: Members<S>,
+) -> ChannelBuilder {
+    builder.serve_bytes(&claim_method(layout), move |caller, args| {
+        if let Some(hosted) = members.get(caller.channel())
+            && let Ok(index) = Cbor::decode(&args)
+        {
+            hosted.accept_claim(index);
+        }
+        std::future::ready(Ok(Bytes::new()))
+    })
+}
+
+fn check_request(layout: Layout, request: &Request) -> Result<(), Rejection> {
+    if request.name_hash != layout.name_hash {
         return Err(invalid(
             "call the method",
             format!("it belongs to the shards {:?}", layout.name),
         ));
     }
-    if *count != layout.count {
+    if request.count != layout.count {
         return Err(Rejection::Count(layout.count));
     }
     Ok(())

@@ -52,7 +52,7 @@
 //!   [`Lock`](rgroups::Lock), so it never has two owners.
 //! - The requests of one key run one at a time. Those of different keys run concurrently, even in one shard.
 //! - A *handover* stops admitting a shard's requests, waits for its handlers, saves it and releases it. The
-//!   successor then loads it. A join moves shards only to the joiner, and a leave only from the leaver.
+//!   successor then loads it. The old owner serves the shard until both have room for the transfer. A join moves shards only to the joiner, and a leave only from the leaver.
 //! - A host that loses its lease cancels the handlers, and does not save. Like a crash, that loses the
 //!   changes since the last save.
 //! - A request that certainly did not run is repeated until its deadline. One that may have run is repeated
@@ -63,12 +63,16 @@ mod directory;
 mod error;
 mod final_save;
 mod handler;
+mod holders;
 mod host;
-mod nested;
+mod hosted;
+mod members;
+mod nesting;
 mod owner;
 mod placement;
 mod protocol;
 mod report;
+mod settings;
 mod slot;
 mod supervisor;
 mod wait;
@@ -82,8 +86,9 @@ use serde::Serialize;
 
 pub use client::ShardClient;
 pub use error::{KeyCallError, ShardError};
-pub use host::{ShardHost, TransferError};
+pub use host::ShardHost;
 pub use report::ShardReport;
+pub use settings::TransferError;
 
 /// The largest number of shards under one name. A member can hold 10,000 locks.
 const MAX_SHARDS: u32 = 8_192;
@@ -102,6 +107,8 @@ pub struct Shards<K> {
 struct Layout {
     name: &'static str,
     count: u32,
+    /// Identifies the name in requests.
+    name_hash: u64,
 }
 
 impl<K> Shards<K> {
@@ -118,7 +125,8 @@ impl<K> Shards<K> {
             !name.is_empty() && name.len() <= MAX_NAME_LEN,
             "a name of shards has 1 to 100 bytes"
         );
-        Self { layout: Layout { name, count }, key: PhantomData }
+        let name_hash = placement::fnv1a(name.as_bytes());
+        Self { layout: Layout { name, count, name_hash }, key: PhantomData }
     }
 
     /// Returns the name of the shards.

@@ -1,4 +1,4 @@
-//! The task that acquires, loads, serves and hands over one shard while it is assigned to this member.
+//! The task that acquires, loads, serves and hands over one shard at this member.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,11 +7,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use rgroups::codec::{Cbor, Codec};
+use rgroups::rpc::CallOptions;
 use rgroups::{LockGuard, LockLoss};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::slot::{Ownership, Phase, Slot};
-use super::supervisor::HostedShards;
+use super::hosted::HostedShards;
+use super::protocol::claim_method;
+use super::slot::{Assignment, Ownership, Phase, Slot};
 use super::wait::{Watched, until, within};
 use super::{Shard, TransferError};
 
@@ -20,6 +23,11 @@ const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The time after the first attempt to save at which no further one starts.
 const SAVE_RETRY_TIME: Duration = Duration::from_secs(3);
+/// The delay before a claim is repeated. An owner ignores one that arrives before the change of the directory.
+/// The delay doubles each time.
+const MIN_CLAIM_DELAY: Duration = Duration::from_millis(20);
+const MAX_CLAIM_DELAY: Duration = Duration::from_secs(1);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why an ownership has ended early, or has not begun.
 enum Setback {
@@ -45,7 +53,7 @@ impl<S> Owner<S> {
     }
 
     async fn unassigned(&self) {
-        self.slot().wait_until(|slot| !slot.is_assigned).await;
+        self.slot().wait_until(|slot| !slot.is_assigned()).await;
     }
 
     /// Owns the shard as often as necessary, until it is no longer assigned.
@@ -66,8 +74,8 @@ impl<S> Owner<S> {
                 }
             }
             let is_assigned = self.slot().modify(|slot| {
-                slot.phase = if slot.is_assigned { Phase::Acquiring } else { Phase::Idle };
-                slot.is_assigned
+                slot.phase = if slot.is_assigned() { Phase::Acquiring } else { Phase::Idle };
+                slot.is_assigned()
             });
             if !is_assigned {
                 return;
@@ -77,24 +85,31 @@ impl<S> Owner<S> {
 
     async fn own(&self) -> Result<(), Setback> {
         let HostedShards { channel, settings, .. } = &*self.hosted;
-        let lock = channel.lock(&format!("{}/{}", settings.layout.store_name(), self.index));
-        let Some(guard) = until(self.unassigned(), lock.lock()).await else { return Ok(()) };
+        let lock = channel.lock(&settings.layout.lock_name(self.index));
+        // A lock that is free is granted without a claim.
+        let mut incoming_permit = None;
+        let claiming = async {
+            incoming_permit = self.hosted.incoming.acquire().await.ok();
+            self.claim_repeatedly().await;
+        };
+        let granted = until(until(self.unassigned(), claiming), lock.lock()).await;
+        let Some(guard) = granted else { return Ok(()) };
         let guard = Arc::new(guard.map_err(|error| Setback::Failed(error.to_string()))?);
         let shard = Shard { index: self.index, token: guard.token(), channel: channel.clone() };
 
         self.enter(Phase::Loading);
         let loading = self.transfer(&guard, &self.hosted.loads, || (settings.load)(shard.clone()));
         let state = Arc::new(loading.await.map_err(Setback::during_load)?);
+        drop(incoming_permit);
 
         let ownership =
             Arc::new(Ownership { guard: Arc::clone(&guard), state: Arc::clone(&state) });
         self.enter(Phase::Serving(Arc::clone(&ownership)));
-        // The supervisor looks for lost leases, which spares each shard a timer.
-        self.slot().wait_until(|slot| !slot.is_assigned || guard.is_lost().is_some()).await;
+        let _outgoing_permit = self.wait_for_handover(&guard).await;
 
         self.enter(Phase::Releasing(ownership));
         // A loss of the lease cancels the handlers.
-        self.slot().wait_until(|slot| slot.running == 0).await;
+        self.slot().wait_until(|slot| slot.running.is_empty()).await;
         let (retry_until, mut backoff) = (channel.uptime() + SAVE_RETRY_TIME, MIN_BACKOFF);
         loop {
             let save = || (settings.save)(shard.clone(), Arc::clone(&state));
@@ -108,6 +123,44 @@ impl<S> Owner<S> {
                     return Ok(());
                 }
                 result => return result,
+            }
+        }
+    }
+
+    /// Asks the holder of the lock to hand the shard over, until the future is dropped.
+    async fn claim_repeatedly(&self) {
+        let HostedShards { channel, settings, holders, .. } = &*self.hosted;
+        let method = claim_method(settings.layout);
+        let mut delay = MIN_CLAIM_DELAY;
+        loop {
+            if let Some(holder) = holders.get(self.index).await
+                && holder != channel.address()
+                && let Ok(args) = Cbor::encode(&self.index)
+            {
+                let options = CallOptions::default().with_timeout(CLAIM_TIMEOUT);
+                // Only the grant of the lock shows that the claim has succeeded.
+                let _ = channel.call_bytes(holder, &method, args, options).await;
+            }
+            channel.sleep(delay).await;
+            delay = MAX_CLAIM_DELAY.min(delay * 2);
+        }
+    }
+
+    /// Waits until the shard must no longer be served. Returns the permit of its handover, unless that could
+    /// not wait for one.
+    async fn wait_for_handover(&self, guard: &LockGuard) -> Option<SemaphorePermit<'_>> {
+        // The supervisor looks for lost leases, which spares each shard a timer.
+        let is_urgent =
+            |slot: &Slot<S>| slot.assignment == Assignment::Revoked || guard.is_lost().is_some();
+        let is_claimed = |slot: &Slot<S>| slot.assignment == Assignment::Claimed;
+        loop {
+            self.slot().wait_until(|slot| is_urgent(slot) || is_claimed(slot)).await;
+            let changed = self.slot().wait_until(|slot| is_urgent(slot) || !is_claimed(slot));
+            if let Some(permit) = until(changed, self.hosted.outgoing.acquire()).await {
+                return permit.ok();
+            }
+            if is_urgent(&self.slot().lock()) {
+                return None;
             }
         }
     }

@@ -9,10 +9,11 @@ fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-fn fnv1a(bytes: &[u8]) -> u64 {
+pub(super) const fn fnv1a(mut bytes: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in bytes {
-        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    while let [byte, rest @ ..] = bytes {
+        hash = (hash ^ *byte as u64).wrapping_mul(0x0100_0000_01b3);
+        bytes = rest;
     }
     hash
 }
@@ -30,6 +31,10 @@ impl Hosts {
     pub(super) fn new(hosts: impl IntoIterator<Item = Address>) -> Self {
         let with_hash = |host: Address| (host, fnv1a(&host.to_bits().to_be_bytes()));
         Self(hosts.into_iter().map(with_hash).collect())
+    }
+
+    pub(super) fn has_other_than(&self, member: Address) -> bool {
+        self.0.iter().any(|(host, _)| *host != member)
     }
 
     /// Returns the host that should own `shard`, by rendezvous hashing (Thaler and Ravishankar, 1998).

@@ -1,12 +1,38 @@
-//! The RPC that carries a call by key (docs/reference/wire-format.md). It has the name of the application's method.
+//! The RPCs of shards (docs/reference/wire-format.md).
 
 use bytes::Bytes;
 use rgroups::rpc::Method;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-/// The name and the count of the shards, the key in CBOR, and the arguments in the method's codec.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Request(pub(super) String, pub(super) u32, pub(super) Bytes, pub(super) Bytes);
+use super::Layout;
+
+/// The argument of a call by key.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(from = "(u64, u32, u32, Bytes, Bytes)")]
+pub(super) struct Request {
+    /// The hash of the name of the shards.
+    pub(super) name_hash: u64,
+    /// The caller's number of shards.
+    pub(super) count: u32,
+    /// The [nesting depth](super::nesting) of the call.
+    pub(super) depth: u32,
+    /// The key in CBOR.
+    pub(super) key: Bytes,
+    /// The arguments in the method's codec.
+    pub(super) args: Bytes,
+}
+
+impl Serialize for Request {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.name_hash, self.count, self.depth, &self.key, &self.args).serialize(serializer)
+    }
+}
+
+impl From<(u64, u32, u32, Bytes, Bytes)> for Request {
+    fn from((name_hash, count, depth, key, args): (u64, u32, u32, Bytes, Bytes)) -> Self {
+        Self { name_hash, count, depth, key, args }
+    }
+}
 
 /// Why a host has no result for a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -18,6 +44,8 @@ pub(super) enum Rejection {
     Invalid(String),
     /// The host does not serve the shard now, for this reason. The handler has not started.
     Unavailable(String),
+    /// The host with this address still owns the shard. The handler has not started.
+    Redirect(u128),
     /// Earlier requests have used half of this one's time. The handler has not started.
     Overloaded,
     /// The host has this other number of shards. The handler has not started.
@@ -26,7 +54,13 @@ pub(super) enum Rejection {
     Lost,
 }
 
-/// Returns the RPC for `method`. It has no limit, because requests that wait for a shard or for their key
+/// Returns the name of the RPC by which a successor claims a shard from its owner. The argument is the
+/// shard's index in CBOR.
+pub(super) fn claim_method(layout: Layout) -> String {
+    format!("rgroups.shards.claim/{}", layout.name)
+}
+
+/// Returns the RPC that carries the calls of `method`, and has its name. It has no limit, because requests that wait for a shard or for their key
 /// must not hold up others. The host applies the method's limit after those waits.
 pub(super) fn carrier<A, T, E, C>(method: Method<A, T, E, C>) -> Method<Request, Bytes, Rejection> {
     let carrier = Method::new(method.name()).limit(usize::MAX);
@@ -40,14 +74,16 @@ mod tests {
 
     #[test]
     fn messages_match_their_vectors() {
-        let request = Request("s".into(), 256, "k".into(), "a".into());
-        let vector = b"\x84\x61s\x19\x01\x00\x41k\x41a";
+        let request =
+            Request { name_hash: 9, count: 256, depth: 1, key: "k".into(), args: "a".into() };
+        let vector = b"\x85\x09\x19\x01\x00\x01\x41k\x41a";
         assert_eq!(Cbor::encode(&request).unwrap(), vector);
         assert_eq!(Cbor::decode::<Request>(vector).unwrap(), request);
         for (rejection, vector) in [
             (Rejection::Handler("e".into()), &b"\xa1\x67handler\x41e"[..]),
             (Rejection::Invalid("i".into()), b"\xa1\x67invalid\x61i"),
             (Rejection::Unavailable("u".into()), b"\xa1\x6bunavailable\x61u"),
+            (Rejection::Redirect(1 << 64), b"\xa1\x68redirect\xc2\x49\x01\0\0\0\0\0\0\0\0"),
             (Rejection::Overloaded, b"\x6aoverloaded"),
             (Rejection::Count(7), b"\xa1\x65count\x07"),
             (Rejection::Lost, b"\x64lost"),

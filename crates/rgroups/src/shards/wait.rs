@@ -48,6 +48,19 @@ impl<T> Watched<T> {
     }
 }
 
+/// Returns the output of the future that completes first.
+pub(super) async fn first<T>(
+    preferred: impl Future<Output = T>,
+    other: impl Future<Output = T>,
+) -> T {
+    let (mut preferred, mut other) = (pin!(preferred), pin!(other));
+    poll_fn(|cx| match preferred.as_mut().poll(cx) {
+        Poll::Pending => other.as_mut().poll(cx),
+        ready => ready,
+    })
+    .await
+}
+
 /// Returns the output of `future`, or `None` if `interruption` completes while it is pending.
 pub(super) async fn until<F: Future>(interruption: impl Future, future: F) -> Option<F::Output> {
     let (mut future, mut interruption) = (pin!(future), pin!(interruption));

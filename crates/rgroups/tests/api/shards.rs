@@ -468,6 +468,204 @@ fn handlers_that_call_other_keys_of_their_shard_do_not_block_its_handover() {
     });
 }
 
+/// Calls the first key in its argument with the remaining ones, after 200 ms.
+const FORWARD: Method<Vec<u32>, ()> = Method::new("forward");
+const MIRRORS: Shards<u32> = Shards::new("mirrors", 32);
+const FORWARD_MIRROR: Method<Vec<u32>, ()> = Method::new("forward mirror");
+
+type Forwarding = (Shards<u32>, Method<Vec<u32>, ()>);
+
+/// Hosts the shards of `own`, whose handlers call those of `next`.
+fn add_forwarder(own: Forwarding, next: Forwarding, builder: ChannelBuilder) -> ChannelBuilder {
+    let load = move |shard: Shard| async move { Ok(next.0.client(shard.channel())) };
+    let host = own.0.host(load, async |_, _| Ok(()));
+    let host = host.serve(own.1, move |client: Arc<ShardClient<u32>>, _, _, path| async move {
+        sleep(ms(200)).await;
+        let Some((key, rest)) = path.split_first() else { return Ok(()) };
+        client.call(key, next.1, &rest.to_vec()).await.map_err(|error| error.to_string())
+    });
+    host.add_to(builder)
+}
+
+/// Returns the `n`th key of the shard `index`.
+fn key_in(shards: Shards<u32>, index: u32, n: usize) -> u32 {
+    (0..).filter(|key| shards.shard_of(key).ok() == Some(index)).nth(n).expect("a key")
+}
+
+#[test]
+fn handlers_at_two_hosts_that_call_each_other_do_not_block_their_handovers() {
+    const SET: Forwarding = (COUNTERS, FORWARD);
+    for has_successor in [true, false] {
+        simulate(async |net| {
+            let (_caller, client) = start_caller(&net).await;
+            let start = async |name| {
+                join(add_forwarder(SET, SET, builder(&net.host(name)).store_client())).await
+            };
+            let leavers = [start("A").await, start("B").await];
+            if has_successor {
+                start("C").await;
+            }
+            sleep(secs(2)).await;
+            // Shards 0 and 1 call each other, as do 2 and 3, and so on.
+            let calls = begin(join_all((0..32).map(async |index| {
+                let path = vec![key_in(COUNTERS, index ^ 1, 1)];
+                client.call_with(&key_in(COUNTERS, index, 0), FORWARD, &path, within(secs(3))).await
+            })))
+            .await;
+            let shutdowns = join_all(leavers.iter().map(|leaver| leaver.shutdown(secs(8))));
+            let (results, shutdowns) = tokio::join!(biased; calls, shutdowns);
+            assert_eq!(shutdowns, [Ok(()), Ok(())]);
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+        });
+    }
+}
+
+#[test]
+fn handlers_of_two_sets_that_call_each_other_do_not_block_their_handovers() {
+    const SETS: [Forwarding; 2] = [(COUNTERS, FORWARD), (MIRRORS, FORWARD_MIRROR)];
+    simulate(async |net| {
+        let (caller, _client) = start_caller(&net).await;
+        let start = async |name| {
+            let builder = add_forwarder(SETS[0], SETS[1], builder(&net.host(name)).store_client());
+            join(add_forwarder(SETS[1], SETS[0], builder)).await
+        };
+        let a = start("A").await;
+        // Each call goes to the other set and back. The calls overlap, so no shard is ever idle.
+        let call_forever = async |number: usize| {
+            let ((shards, method), index) = (SETS[number % 2], (number / 2 % 8) as u32);
+            let [first, second, third] = [0, 1, 2].map(|n| key_in(shards, index, number * 3 + n));
+            let client = shards.client(&caller);
+            sleep(ms(number as u64 * 10)).await;
+            loop {
+                let result =
+                    client.call_with(&first, method, &vec![second, third], within(secs(4))).await;
+                assert_eq!(result, Ok(()));
+            }
+        };
+        let change = async {
+            sleep(secs(2)).await;
+            start("B").await;
+            sleep(secs(5)).await;
+            assert_eq!(a.shutdown(secs(8)).await, Ok(()));
+            sleep(secs(5)).await;
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..48).map(call_forever)) => unreachable!(),
+            () = change => {}
+        }
+    });
+}
+
+#[test]
+fn steady_calls_from_other_handlers_do_not_postpone_a_handover() {
+    const SETS: [Forwarding; 2] = [(COUNTERS, FORWARD), (MIRRORS, FORWARD_MIRROR)];
+    simulate(async |net| {
+        let (_caller, client) = start_caller(&net).await;
+        let start = async |name, own, next| {
+            join(add_forwarder(own, next, builder(&net.host(name)).store_client())).await
+        };
+        start("front", SETS[0], SETS[1]).await;
+        let a = start("A", SETS[1], SETS[0]).await;
+        let call_forever = async |number: u32| {
+            let path = vec![key_in(MIRRORS, 0, number as usize)];
+            sleep(ms(u64::from(number) * 50)).await;
+            loop {
+                assert_eq!(
+                    client.call_with(&number, FORWARD, &path, within(secs(2))).await,
+                    Ok(())
+                );
+            }
+        };
+        let change = async {
+            sleep(secs(2)).await;
+            // B joins only now, so that the shutdown has to wait for the handover of shard 0.
+            let (shutdown, _b) = tokio::join!(biased; timeout(secs(2), a.shutdown(secs(60))), start("B", SETS[1], SETS[0]));
+            assert_eq!(shutdown, Ok(Ok(())));
+            sleep(secs(3)).await;
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..8).map(call_forever)) => unreachable!(),
+            () = change => {}
+        }
+    });
+}
+
+/// Starts a host that transfers two shards at a time, and takes these times to load and to save one.
+async fn start_slow(host: &Host, database: &Database, [load, save]: [Duration; 2]) -> Channel {
+    let (loader, saver) = (database.clone(), database.clone());
+    let load = move |shard: Shard| {
+        let database = loader.clone();
+        async move {
+            sleep(load).await;
+            let mut records = database.lock();
+            records.owners.insert(shard.index(), shard.channel().name().to_owned());
+            Ok(Mutex::new(records.saved.get(&shard.index()).cloned().unwrap_or_default()))
+        }
+    };
+    let shards = COUNTERS.host(load, move |shard, counters: Arc<Mutex<Counters>>| {
+        let database = saver.clone();
+        async move {
+            sleep(save).await;
+            let copy = counters.lock().expect("not poisoned").clone();
+            database.lock().saved.insert(shard.index(), copy);
+            Ok(())
+        }
+    });
+    let shards = shards.transfer_limit(2).serve(ADD, async |counters, _, key, _| {
+        let mut counters = counters.lock().expect("not poisoned");
+        Ok(*counters.entry(key).and_modify(|count| *count += 1).or_insert(1))
+    });
+    join(shards.add_to(builder(host).store_client())).await
+}
+
+#[test]
+fn shards_are_served_while_they_wait_for_the_transfer_limit() {
+    for times in [[ms(0), ms(500)], [ms(500), ms(0)], [ms(400), ms(400)]] {
+        simulate(async |net| {
+            let ((_caller, client), database) = (start_caller(&net).await, Database::default());
+            let a = start_slow(&net.host("A"), &database, times).await;
+            sleep(secs(10)).await;
+            let count = async |index| {
+                let key = key_in(COUNTERS, index, 0);
+                for expected in 1.. {
+                    let result = client.call_with(&key, ADD, &0, within(ms(1_500))).await;
+                    assert_eq!(result, Ok(expected), "{times:?}");
+                    sleep(ms(200)).await;
+                }
+            };
+            let moved = || database.lock().owners.values().filter(|owner| *owner == "B").count();
+            let change = async {
+                start_slow(&net.host("B"), &database, times).await;
+                sleep(secs(12)).await;
+                assert!((8..=24).contains(&moved()), "{}", moved());
+                assert_eq!(a.shutdown(secs(40)).await, Ok(()));
+                sleep(secs(2)).await;
+                assert_eq!(moved(), 32);
+            };
+            tokio::select! {
+                biased;
+                _ = join_all((0..32).map(count)) => unreachable!(),
+                () = change => {}
+            }
+        });
+    }
+}
+
+#[test]
+fn slow_successor_does_not_keep_a_leaver_from_saving() {
+    simulate(async |net| {
+        let (_caller, database) = (start_caller(&net).await, Database::default());
+        let a = start_slow(&net.host("A"), &database, [ms(0), ms(200)]).await;
+        sleep(secs(1)).await;
+        start_slow(&net.host("B"), &database, [secs(20), ms(0)]).await;
+        sleep(secs(1)).await;
+        assert_eq!(a.shutdown(secs(8)).await, Ok(()));
+        assert_eq!(database.lock().saved.len(), 32);
+    });
+}
+
 fn cause(error: ConnectError) -> ShardError {
     let ConnectError::Hook { source, .. } = error else { panic!("{error:?}") };
     *source.downcast().expect("an error of shards")
