@@ -7,7 +7,7 @@ use crate::random_network::Network;
 use crate::simulated::{ms, secs, setting};
 use rgroups::Channel;
 use rgroups::rpc::{Method, RoutedOptions};
-use rgroups::shards::{Shard, Shards, TransferError};
+use rgroups::shards::{Shard, ShardClient, Shards, TransferError};
 use rgroups::testing::{Host, TestNet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 const SHARD_COUNT: u32 = 8;
 const SHARDS: Shards<u32> = Shards::new("random", SHARD_COUNT);
+/// The handlers of these keys sometimes call as many further ones.
 const KEYS: u32 = 20;
 /// Both take the id of the request, and the milliseconds for which its handler runs.
 const BY_KEY: Method<(u64, u64), ()> = Method::new("by key");
@@ -23,12 +24,13 @@ const ANY: Method<(u64, u64), ()> = Method::new("any").limit(1);
 const VOTERS: usize = 3;
 
 /// The situations that must occur in every [`SEEDS_PER_FLOOR`] seeds.
-const FLOORS: [&str; 8] = [
+const FLOORS: [&str; 9] = [
     "handover",
     "takeover without a save",
     "failed load",
     "failed save",
     "repeated request",
+    "nested call",
     "error that has not run",
     "error that may have run",
     "calm run",
@@ -78,6 +80,7 @@ struct State {
     index: u32,
     token: u64,
     applied: Mutex<BTreeSet<u64>>,
+    client: ShardClient<u32>,
 }
 
 /// Marks a key as running until its handler ends or is cancelled.
@@ -165,7 +168,8 @@ impl World {
             saved
         };
         self.transfer("failed load").await?;
-        Ok(State { index, token, applied: Mutex::new(applied) })
+        let client = SHARDS.client(shard.channel());
+        Ok(State { index, token, applied: Mutex::new(applied), client })
     }
 
     async fn save(self, state: Arc<State>) -> Result<(), TransferError> {
@@ -201,9 +205,27 @@ impl World {
         }
         let _running = RunningKey(&self, &state, key);
         sleep(ms(time)).await;
+        if key < KEYS && self.below(3) == 0 {
+            self.call_nested(&state.client, key + KEYS).await;
+        }
         self.check_owner(&state, "end of a request");
         state.applied.lock().expect("not poisoned").insert(id);
         Ok(())
+    }
+
+    async fn call_nested(&self, client: &ShardClient<u32>, key: u32) {
+        self.lock().count("nested call");
+        let id = self.add_request(Some(key), false);
+        let result = client.call(&key, BY_KEY, &(id as u64, self.pick(&[0, 100]))).await;
+        let result = result.map_err(|error| (error.to_string(), error.may_have_run()));
+        self.lock().requests[id].result = Some(result);
+    }
+
+    /// Records a request that is about to be made, and returns its id.
+    fn add_request(&self, key: Option<u32>, is_idempotent: bool) -> usize {
+        let requests = &mut self.lock().requests;
+        requests.push(Request { key, is_idempotent, runs: 0, result: None });
+        requests.len() - 1
     }
 
     /// Starts a member that hosts the shards, is a worker, and makes calls.
@@ -215,6 +237,7 @@ impl World {
                 move |_, state| saver.clone().save(state),
             )
             .transfer_timeout(secs(1))
+            .transfer_limit(self.pick(&[1, 128]))
             .serve(BY_KEY, move |state, _, key, (id, time)| {
                 keyed.clone().handle(state, key, id, time)
             });
@@ -244,11 +267,7 @@ impl World {
         while !self.lock().is_stopping {
             let key = (self.below(3) > 0).then(|| self.below(KEYS.into()) as u32);
             let (is_idempotent, time) = (self.below(2) == 0, self.pick(&[0, 10, 100, 700]));
-            let id = {
-                let requests = &mut self.lock().requests;
-                requests.push(Request { key, is_idempotent, runs: 0, result: None });
-                requests.len() - 1
-            };
+            let id = self.add_request(key, is_idempotent);
             let options = RoutedOptions::default().with_timeout(secs(self.pick(&[15, 30])));
             let (world, client, own) = (self.clone(), client.clone(), channel.clone());
             // A shutdown waits for the member's own calls, as that of a web server would.
@@ -343,9 +362,8 @@ async fn run(net: TestNet, seed: u64, world: &World) {
         .require(entries == Ok(hosts.len() + 1), || format!("the directory has {entries:?}"));
     let client = SHARDS.client(channel);
     for index in 0..SHARD_COUNT {
-        let key = (0..).find(|key| SHARDS.shard_of(key).ok() == Some(index));
-        let id = world.lock().requests.len() as u64;
-        world.lock().requests.push(Request { key, is_idempotent: false, runs: 0, result: None });
+        let key = (KEYS..).find(|key| SHARDS.shard_of(key).ok() == Some(index));
+        let id = world.add_request(key, false) as u64;
         let options = RoutedOptions::default().with_timeout(secs(1));
         let result = client.call_with(&key.expect("a key"), BY_KEY, &(id, 0), options).await;
         world.lock().require(result.is_ok(), || format!("shard {index} at rest: {result:?}"));
