@@ -21,17 +21,44 @@ pub(super) struct Host {
     pub(super) member: usize,
     /// The number of shards that it serves.
     pub(super) shards: usize,
+    /// Why it does not serve one of the shards that it holds or should hold.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Obstacle {
+    /// The index of the shard.
+    shard: u32,
+    reason: String,
 }
 
 impl ShardSet {
-    /// Returns a sentence on the shards without an owner, if there are any.
-    pub(super) fn problem(&self) -> Option<String> {
+    /// Returns a sentence on the shards without an owner and on a cause, if there are any.
+    pub(super) fn problem(&self, members: &[Member]) -> Option<String> {
         let Self { name, count, unowned, .. } = self;
         if unowned.is_empty() {
             return None;
         }
         let indices = list(unowned.iter().map(u32::to_string));
-        Some(format!("{} of the {count} shards of {name} have no owner: {indices}", unowned.len()))
+        let mut problem =
+            format!("{} of the {count} shards of {name} have no owner: {indices}", unowned.len());
+        if let Some(cause) = self.cause(members) {
+            problem += &format!("; {cause}");
+        }
+        Some(problem)
+    }
+
+    /// Explains why one of the shards has no owner.
+    fn cause(&self, members: &[Member]) -> Option<String> {
+        if self.hosts.is_empty() {
+            return Some("no responding member hosts them".to_owned());
+        }
+        self.hosts.iter().find_map(|host| {
+            let Obstacle { shard, reason } = host.obstacle.as_ref()?;
+            let name = &members[host.member].name;
+            let is_unowned = self.unowned.contains(shard);
+            is_unowned.then(|| format!("{name} does not serve shard {shard}: {reason}"))
+        })
     }
 }
 
@@ -53,7 +80,7 @@ pub(super) fn build(views: &[ObservedView], members: &[Member]) -> Vec<ShardSet>
     for (index, member) in members.iter().enumerate() {
         let Some(report) = views[member.group].report_of(member.id) else { continue };
         for (key, value) in &report.annotations {
-            let Some(ShardReport { name, count, served, .. }) =
+            let Some(ShardReport { name, count, served, obstacle, .. }) =
                 ShardReport::from_annotation(key, value)
             else {
                 continue;
@@ -69,7 +96,8 @@ pub(super) fn build(views: &[ObservedView], members: &[Member]) -> Vec<ShardSet>
                 unowned: (0..count).collect(),
             });
             let Some(served) = served else { continue };
-            set.hosts.push(Host { member: index, shards: served.len() });
+            let obstacle = obstacle.map(|(shard, reason)| Obstacle { shard, reason });
+            set.hosts.push(Host { member: index, shards: served.len(), obstacle });
             for shard in served {
                 set.unowned.remove(&shard);
             }

@@ -189,7 +189,7 @@ impl Snapshot {
                 .into_iter()
                 .chain(problems(&members))
                 .chain(store_conflict(views))
-                .chain(shards.iter().filter_map(ShardSet::problem))
+                .chain(shards.iter().filter_map(|set| set.problem(&members)))
                 .collect(),
             groups,
             topics,

@@ -83,6 +83,7 @@ fn status_shows_the_shards_of_each_member_and_those_without_an_owner() {
     let text = output.stdout.join("\n");
     assert_eq!(output.code, Some(6));
     assert!(text.contains("! 1 of the 12 shards of <b>rooms</b> have no owner: 7"), "{text}");
+    assert!(text.contains(" does not serve shard 7: "), "{text}");
     assert!(text.contains("UNOWNED") && text.contains("A (") && text.contains(", B ("), "{text}");
     members.into_iter().for_each(|member| block_on(member.close()).unwrap());
 }

@@ -12,10 +12,11 @@ use super::hosted::HostedShards;
 use super::members::Members;
 use super::owner::Owner;
 use super::placement::Hosts;
+use super::report::{self, HostState};
 use super::settings::Settings;
 use super::slot::{Assignment, Phase};
 use super::wait::{until, within};
-use super::{ShardError, final_save, report};
+use super::{ShardError, final_save};
 
 /// How often the leases of the shards are checked, and the member's report is updated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -152,24 +153,48 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         }
     }
 
-    /// Wakes the tasks whose lease has expired, and reports the shards that are served.
+    /// Wakes the tasks whose lease has expired, and reports the state of the shards.
     async fn check_periodically(&self) {
-        let mut reported = Vec::new();
+        let mut reported = HostState::default();
         loop {
-            let mut is_served = Vec::with_capacity(self.slots.len());
-            for slot in &self.slots {
-                let is_lost =
-                    slot.lock().serving().map(|ownership| ownership.guard.is_lost().is_some());
-                if is_lost == Some(true) {
-                    slot.modify(|_| ());
-                }
-                is_served.push(is_lost == Some(false));
-            }
-            if is_served != reported {
-                report::publish_host(&self.channel, self.settings.layout, &is_served);
-                reported = is_served;
+            let state = self.check_slots();
+            if state != reported {
+                report::publish_host(&self.channel, self.settings.layout, &state);
+                reported = state;
             }
             self.channel.sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    fn check_slots(&self) -> HostState {
+        let mut is_served = Vec::with_capacity(self.slots.len());
+        let (mut obstacle, mut highest_severity) = (None, 0);
+        for (index, slot) in (0..).zip(&self.slots) {
+            let state = slot.lock();
+            let is_lost = state.serving().map(|ownership| ownership.guard.is_lost().is_some());
+            is_served.push(is_lost == Some(false));
+            if severity(&state.phase) > highest_severity
+                && let Some(reason) = state.obstacle(&self.channel)
+            {
+                obstacle = Some((index, reason));
+                highest_severity = severity(&state.phase);
+            }
+            drop(state);
+            if is_lost == Some(true) {
+                slot.modify(|_| ());
+            }
+        }
+        HostState { is_served, obstacle }
+    }
+}
+
+/// Ranks the phases for the report, which explains only one shard.
+fn severity<S>(phase: &Phase<S>) -> u8 {
+    match phase {
+        Phase::Idle | Phase::Serving(_) => 0,
+        // The previous owner probably still serves the shard.
+        Phase::Acquiring => 1,
+        Phase::Loading | Phase::Releasing(_) => 2,
+        Phase::Failed(_) => 3,
     }
 }

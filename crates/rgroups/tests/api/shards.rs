@@ -9,7 +9,7 @@ use crate::simulated::{LEASE, begin, is_leader, join, ms, secs, simulate, until}
 use crate::warnings;
 use futures_util::future::join_all;
 use rgroups::rpc::{Method, RoutedOptions, RpcError};
-use rgroups::shards::{KeyCallError, Shard, ShardClient, ShardError, Shards};
+use rgroups::shards::{KeyCallError, Shard, ShardClient, ShardError, ShardReport, Shards};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, ChannelBuilder, Config, ConnectError, Diagnose, Map};
 use std::collections::BTreeMap;
@@ -271,6 +271,29 @@ fn failing_load_is_named_to_the_caller_and_is_repeated() {
             assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
         });
     }
+}
+
+#[test]
+fn report_names_the_reason_why_a_shard_is_not_served() {
+    simulate(async |net| {
+        let (_caller, database) = (start_caller(&net).await, Database::default());
+        database.lock().load_fault = Some(Fault::Error);
+        let a = database.start(&net.host("A")).await;
+        let mut observer = builder(&net.host("observer")).observe("test").unwrap();
+        let mut report = async || {
+            let views = observer.reports(secs(3)).await.expect("members respond");
+            let annotations = &views[0].report_of(a.address()).expect("a report").annotations;
+            let parse = |(key, value): (&String, &String)| ShardReport::from_annotation(key, value);
+            annotations.iter().find_map(parse).expect("an annotation")
+        };
+        sleep(secs(2)).await;
+        let failure = "failed to load the shard: the database is down".to_owned();
+        assert_eq!(report().await.obstacle, Some((0, failure)));
+        database.lock().load_fault = None;
+        sleep(secs(6)).await;
+        let ShardReport { served, obstacle, .. } = report().await;
+        assert_eq!((served, obstacle), (Some((0..32).collect()), None));
+    });
 }
 
 #[test]
