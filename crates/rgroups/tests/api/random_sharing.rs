@@ -5,10 +5,10 @@
 
 use crate::random_network::Network;
 use crate::simulated::{ms, secs, setting};
-use rgroups::Channel;
 use rgroups::rpc::{Method, RoutedOptions};
 use rgroups::shards::{Shard, ShardClient, Shards, TransferError};
 use rgroups::testing::{Host, TestNet};
+use rgroups::{Channel, LockGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -81,6 +81,8 @@ struct State {
     token: u64,
     applied: Mutex<BTreeSet<u64>>,
     client: ShardClient<u32>,
+    /// A lock under the same lease as the shard's. It shows a loss even before a successor has appeared.
+    witness: LockGuard,
 }
 
 /// Marks a key as running until its handler ends or is cancelled.
@@ -142,12 +144,16 @@ impl World {
         }
     }
 
-    /// Requires that no other owner has appeared since the one of `state`.
+    /// Requires that the owner of `state` has kept its lease, and that no other has appeared since.
     fn check_owner(&self, state: &State, action: &str) {
         let mut observed = self.lock();
         let latest = observed.shards[&state.index].token;
         observed.require(latest == state.token, || {
             format!("{action} of shard {} with token {}, after {latest}", state.index, state.token)
+        });
+        let loss = state.witness.is_lost();
+        observed.require(loss.is_none(), || {
+            format!("{action} of shard {} after the loss of its lease: {loss:?}", state.index)
         });
     }
 
@@ -168,8 +174,9 @@ impl World {
             saved
         };
         self.transfer("failed load").await?;
+        let witness = shard.channel().lock(&format!("witness/{index}/{token}")).lock().await?;
         let client = SHARDS.client(shard.channel());
-        Ok(State { index, token, applied: Mutex::new(applied), client })
+        Ok(State { index, token, applied: Mutex::new(applied), client, witness })
     }
 
     async fn save(self, state: Arc<State>) -> Result<(), TransferError> {
