@@ -44,6 +44,23 @@ fn crash_is_logged_but_not_a_leave() {
 }
 
 #[test]
+fn broken_link_is_logged_but_not_a_partition() {
+    for is_partition in [false, true] {
+        let logged = warnings(async |net| {
+            let (hosts, [_a, b, c]) = start(&net, Host::builder).await;
+            let unreachable = if is_partition { &hosts[..2] } else { &hosts[1..2] };
+            net.partition(unreachable, &hosts[2..]);
+            b.send(Message::unicast(c.address(), "ping")).await.unwrap();
+            wait(120).await;
+        });
+        for code in ["RG0214", "RG0221"] {
+            let is_logged = logged.iter().any(|record| record.code == code);
+            assert_eq!(is_logged, !is_partition, "{code} in {logged:#?}");
+        }
+    }
+}
+
+#[test]
 fn eviction_is_logged_but_not_a_leave() {
     contrast(&["RG0315", "RG0317"], async |net, evicts| {
         let (_, [a, _b, c]) = start(&net, Host::builder).await;

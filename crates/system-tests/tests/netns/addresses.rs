@@ -86,4 +86,10 @@ fn joiner_waits_while_its_host_refuses_all_connections() {
     world.nft(2, "delete table ip mesh");
     await_view(&mut joiner, &["A", "B"]);
     assert!(!joiner.stderr().contains("RG0302"), "it has founded a group: {}", joiner.stderr());
+    assert!(joiner.stderr().contains("RG0220"), "{}", joiner.stderr());
+
+    // A remote host that refuses connections is no reason to wait.
+    let mut founder = world.start(3, &["recv", "other", "-n", "C", "--hosts", "10.77.0.2:7900"]);
+    await_view(&mut founder, &["C"]);
+    assert!(!founder.stderr().contains("RG0220"), "{}", founder.stderr());
 }
