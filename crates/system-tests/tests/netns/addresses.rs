@@ -78,18 +78,23 @@ fn joiner_waits_while_its_host_refuses_all_connections() {
     let world = Testbed::new("tcp");
     let mut first = world.start(1, &["recv", "demo", "-n", "A"]);
     await_view(&mut first, &["A"]);
-    world.nft(2, "add table ip mesh");
-    world.nft(2, "add chain ip mesh out { type nat hook output priority -100 ; }");
-    world.nft(2, "add rule ip mesh out tcp dport 7800-7999 redirect to 15001");
+    redirect_to_missing_proxy(&world, 2);
     let mut joiner = world.start(2, &["recv", "demo", "-n", "B", "--hosts", "10.77.0.1:7800"]);
     std::thread::sleep(Duration::from_secs(4));
     world.nft(2, "delete table ip mesh");
     await_view(&mut joiner, &["A", "B"]);
     assert!(!joiner.stderr().contains("RG0302"), "it has founded a group: {}", joiner.stderr());
-    assert!(joiner.stderr().contains("RG0220"), "{}", joiner.stderr());
+    assert!(!joiner.stderr().contains("RG0220"), "{}", joiner.stderr());
 
-    // A remote host that refuses connections is no reason to wait.
-    let mut founder = world.start(3, &["recv", "other", "-n", "C", "--hosts", "10.77.0.2:7900"]);
+    // The wait is bounded.
+    redirect_to_missing_proxy(&world, 3);
+    let mut founder = world.start(3, &["recv", "other", "-n", "C"]);
     await_view(&mut founder, &["C"]);
-    assert!(!founder.stderr().contains("RG0220"), "{}", founder.stderr());
+    assert!(founder.stderr().contains("RG0220"), "{}", founder.stderr());
+}
+
+fn redirect_to_missing_proxy(world: &Testbed, host: usize) {
+    world.nft(host, "add table ip mesh");
+    world.nft(host, "add chain ip mesh out { type nat hook output priority -100 ; }");
+    world.nft(host, "add rule ip mesh out tcp dport 7800-7999 redirect to 15001");
 }
