@@ -3,6 +3,7 @@
 use super::discovery::{ObservedTraffic, Requester};
 use super::settings::Settings;
 use bytes::Bytes;
+use rgroups_wire::error::DecodeErrorKind;
 use rgroups_wire::tcp::{
     Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
 };
@@ -17,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum frame size in bytes; discovery frames are small.
 const MAX_FRAME: usize = 1 << 20;
 /// Maximum number of addresses that are probed at once. Each takes a thread and a socket.
-const MAX_PROBED: usize = 128;
+pub(super) const MAX_PROBED: usize = 128;
 
 /// The result of probing an address.
 #[derive(Debug)]
@@ -161,26 +162,43 @@ fn probe_one(
     if stream.write_all(&bytes).is_err() {
         return Outcome::Closed;
     }
-    let observed = read_responses(&mut stream, to, &Requester { wire: own, ..requester }, time);
-    if !sent.announces_close() {
-        return observed;
+    let requester = Requester { wire: own, ..requester };
+    let decoder = StreamDecoder::connector(MAX_FRAME);
+    let outcome = read_responses(&mut stream, decoder, to, &requester, time);
+    close(stream, sent);
+    outcome
+}
+
+/// Reads the discovery response from a connection that a member has opened.
+pub(super) fn read_incoming(
+    stream: &mut TcpStream,
+    from: SocketAddr,
+    requester: &Requester,
+    time: Duration,
+) -> Outcome {
+    let decoder = StreamDecoder::acceptor(MAX_FRAME).with_context(requester.wire);
+    read_responses(stream, decoder, from, requester, time)
+}
+
+/// Closes a connection the way a member with the format `wire` does.
+pub(super) fn close(mut stream: TcpStream, wire: Context) {
+    if wire.announces_close() {
+        let mut close = Vec::new();
+        encode_graceful_close(&mut close);
+        // The peer may already have closed the connection.
+        let _ = stream.write_all(&close);
     }
-    let mut close = Vec::new();
-    encode_graceful_close(&mut close);
-    // The peer may already have closed the connection.
-    let _ = stream.write_all(&close);
-    observed
 }
 
 fn read_responses(
     stream: &mut TcpStream,
+    mut decoder: StreamDecoder,
     to: SocketAddr,
     requester: &Requester,
     time: Duration,
 ) -> Outcome {
     let end = Instant::now() + time;
     let mut observed = ObservedTraffic::default();
-    let mut decoder = StreamDecoder::connector(MAX_FRAME);
     let mut buffer = vec![0; 65_536];
     let mut responded = false;
     loop {
@@ -211,7 +229,13 @@ fn read_responses(
                 }
                 Ok(Some(StreamItem::Handshake(_) | StreamItem::GracefulClose)) => responded = true,
                 Ok(None) => break,
-                Err(_) => return Outcome::Unresponsive,
+                Err(e) => {
+                    let DecodeErrorKind::Version(version) = e.kind else {
+                        return Outcome::Unresponsive;
+                    };
+                    observed.incompatible_versions.entry(version).or_default().record(to);
+                    return Outcome::Member(observed);
+                }
             }
         }
         if !observed.peers.is_empty() || !observed.incompatible_versions.is_empty() {

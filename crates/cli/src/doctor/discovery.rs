@@ -42,6 +42,20 @@ impl Requester {
 
     /// Encodes a discovery request: a unicast to `to`, or a multicast if `to` is `None`.
     pub(crate) fn request(&self, to: Option<SocketAddr>) -> Bytes {
+        let cluster = Some(TpHeader::cluster_bytes(&self.cluster));
+        let header = Header::Tp(TpHeader { cluster, rtt: Rtt::None });
+        let body = FrameBody::Single(self.message(to).with_header(ProtId::TP, header));
+        Frame { version: self.wire.version, multicast: to.is_none(), body }.to_bytes()
+    }
+
+    /// Encodes a discovery request for the multicast group of MPING. It carries no version.
+    pub(crate) fn mping_request(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        rgroups_wire::mping::encode(&self.message(None), &mut bytes);
+        bytes
+    }
+
+    fn message(&self, to: Option<SocketAddr>) -> Message {
         let header = PingHeader {
             kind: PingKind::Request,
             cluster: Some(self.cluster.clone()),
@@ -64,12 +78,7 @@ impl Requester {
             body: Body::bytes(payload),
             ..Message::default()
         };
-        let cluster = Some(TpHeader::cluster_bytes(&self.cluster));
-        let message = message
-            .with_header(self.protocol, Header::Ping(header))
-            .with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt: Rtt::None }));
-        let body = FrameBody::Single(message);
-        Frame { version: self.wire.version, multicast: to.is_none(), body }.to_bytes()
+        message.with_header(self.protocol, Header::Ping(header))
     }
 }
 
@@ -111,7 +120,7 @@ pub(crate) struct Traffic {
 const MAX_SENDERS: usize = 64;
 
 impl Traffic {
-    fn record(&mut self, from: SocketAddr) {
+    pub(super) fn record(&mut self, from: SocketAddr) {
         self.packets += 1;
         if self.from.len() < MAX_SENDERS {
             self.from.insert(from);

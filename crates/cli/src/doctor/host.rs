@@ -48,7 +48,8 @@ pub(crate) fn bind(
     if !(config.is_loopback_only() && choice.origin == BindOrigin::Default) {
         findings.extend(check_loopback_bind(&choice).or_else(|| check_unused_interfaces(&choice)));
     }
-    findings.extend(interface(&choice, t));
+    let multicast_group = settings.group(choice.ip).or(settings.mping_group(choice.ip));
+    findings.extend(interface(&choice, multicast_group.is_some()));
     (findings, Some(choice))
 }
 
@@ -110,8 +111,8 @@ fn check_unused_interfaces(choice: &BindChoice) -> Option<Finding> {
     Some(Finding::new(Kind::Warn, "bind", text).remedy(remedy))
 }
 
-/// Checks that the selected interface is up and, for UDP, supports multicast.
-fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
+/// Checks that the selected interface is up, and supports multicast if the stack uses it.
+fn interface(choice: &BindChoice, uses_multicast: bool) -> Vec<Finding> {
     const UP: u32 = 1;
     const MULTICAST: u32 = 1 << 12;
     let Some(name) = &choice.interface else { return Vec::new() };
@@ -125,10 +126,9 @@ fn interface(choice: &BindChoice, t: Transport) -> Vec<Finding> {
         );
     }
     // The loopback interface supports multicast without this flag.
-    if t == Transport::Udp && !choice.ip.is_loopback() && flags.is_some_and(|f| f & MULTICAST == 0)
-    {
+    if uses_multicast && !choice.ip.is_loopback() && flags.is_some_and(|f| f & MULTICAST == 0) {
         let text = format!("{name} has multicast disabled");
-        let remedy = format!("ip link set {name} multicast on, or use TCP");
+        let remedy = format!("ip link set {name} multicast on, or use --hosts or --discovery");
         findings.push(Finding::new(Kind::Fail, "interface", text).remedy(remedy));
     }
     findings

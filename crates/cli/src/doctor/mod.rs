@@ -37,16 +37,7 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     let config = a.connection.config()?;
     let settings = Settings::of(&config);
     let mut findings = Findings::new(json);
-    match config.check() {
-        Ok(()) => {
-            let n = settings.protocols().len();
-            let file = a.connection.stack.config.as_deref().map(|f| format!("{}: ", escaped(f)));
-            let text =
-                format!("{}the stack has {n} protocols in a valid order", file.unwrap_or_default());
-            findings.add(Finding::new(Kind::Ok, "config", text));
-        }
-        Err(e) => findings.add(Finding::new(Kind::Fail, "config", printable(&e.to_string()))),
-    }
+    findings.add(check_stack(&config, &settings, a.connection.stack.config.as_deref()));
     match settings.transport() {
         Some(t) => check_network(&config, &settings, t, a, &mut findings),
         None => {
@@ -68,6 +59,16 @@ pub(crate) fn run(a: &DoctorArgs, json: bool) -> Result<u8, Failure> {
     Ok(if failed { CHECK_FAILED } else { 0 })
 }
 
+/// Validates the stack, which may have been loaded from `file`.
+fn check_stack(config: &Config, settings: &Settings, file: Option<&str>) -> Finding {
+    if let Err(e) = config.check() {
+        return Finding::new(Kind::Fail, "config", printable(&e.to_string()));
+    }
+    let n = settings.protocols().len();
+    let file = file.map(|f| format!("{}: ", escaped(f))).unwrap_or_default();
+    Finding::new(Kind::Ok, "config", format!("{file}the stack has {n} protocols in a valid order"))
+}
+
 /// Searches for members of `cluster` in all supported JGroups versions. If only an incompatible
 /// version responds, describes it and the setting to use. Blocks for about a second, plus one
 /// lookup of the discovery provider.
@@ -82,6 +83,9 @@ pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
     if let Some(group) = settings.group(choice.ip) {
         observed =
             multicast::listen(&settings, &choice, group, Some(cluster), VERSION_SEARCH).ok()?;
+    } else if let Some(group) = settings.mping_group(choice.ip) {
+        observed =
+            multicast::query_mping(&settings, &choice, group, cluster, VERSION_SEARCH).ok()?;
     } else if settings.transport() == Some(Transport::Tcp) {
         let (hosts, _) = provider::addresses(config, Some(cluster));
         for (_, outcome) in connect::probe(&settings, &hosts, choice.ip, cluster, VERSION_SEARCH) {
@@ -138,16 +142,21 @@ fn check_network(
     let loops_back = loopback.as_ref().is_some_and(|finding| finding.kind != Kind::Fail);
     findings.extend(loopback);
 
+    let is_only_discovery = listed.is_empty() && !has_provider;
+    let mping_group = settings.mping_group(choice.ip).filter(|_| is_only_discovery);
     // Plain requests also reveal other versions, clusters and programs, which an observer ignores.
-    let observed = match settings.group(choice.ip) {
+    let observed = match (settings.group(choice.ip), mping_group) {
         _ if is_encrypted => ObservedTraffic::default(),
-        Some(group) if loops_back => {
+        (Some(group), _) if loops_back => {
             check_multicast_discovery(settings, &choice, group, a, findings)
         }
-        None if t == Transport::Tcp => {
+        (None, Some(group)) if loops_back => {
+            check_mping_discovery(settings, &choice, group, a, findings)
+        }
+        (None, None) if t == Transport::Tcp => {
             check_tcp_discovery(settings, &choice, &listed, &taken, a, findings)
         }
-        Some(_) | None => ObservedTraffic::default(),
+        _ => ObservedTraffic::default(),
     };
     let mut views = Vec::new();
     if is_encrypted || a.cluster.is_some() {
@@ -155,11 +164,10 @@ fn check_network(
         findings.extend(group::check_advertised(settings, &views, &observed, choice.ip));
     }
     if loops_back {
-        let is_only_discovery = listed.is_empty() && !has_provider;
         let views = if is_only_discovery { &views[..] } else { &[] };
-        // Over TCP, the observed traffic has come through connections.
-        let datagrams = settings.group(choice.ip).map(|_| &observed);
-        findings.add(multicast::check_other_hosts(datagrams, views));
+        // Responses to unicast requests are no evidence of multicast.
+        let by_multicast = settings.group(choice.ip).or(mping_group).map(|_| &observed);
+        findings.add(multicast::check_other_hosts(by_multicast, views));
     }
     if is_encrypted && views.is_empty() && t == Transport::Tcp {
         report_outcomes(connect::reach(&listed, choice.ip), &taken, a, findings);
@@ -171,13 +179,18 @@ fn check_network(
         findings.add(no_view(
             a.cluster.as_deref(),
             !observed.peers.is_empty(),
-            multicast_group.is_some(),
+            multicast_group.map(|_| t),
         ));
     }
 }
 
 /// Reports that no member has sent its view. `responded` is whether one answered a plain request.
-fn no_view(cluster: Option<&str>, responded: bool, multicasts: bool) -> Finding {
+/// `multicast_transport` is the transport of the stack, if that uses IP multicast.
+fn no_view(
+    cluster: Option<&str>,
+    responded: bool,
+    multicast_transport: Option<Transport>,
+) -> Finding {
     match cluster {
         None => Finding::new(Kind::Skip, "discovery", "not tested: whether members respond")
             .remedy("pass --cluster NAME to discover members"),
@@ -192,10 +205,17 @@ fn no_view(cluster: Option<&str>, responded: bool, multicasts: bool) -> Finding 
         ),
         Some(cluster) => {
             let text = format!("no member of \"{}\" responded", escaped(cluster));
-            let lines = if multicasts {
-                "multicast lines. Most cloud networks do not forward multicast"
-            } else {
-                "discovery lines"
+            let lines = match multicast_transport {
+                Some(Transport::Udp) => {
+                    "multicast lines. Most cloud networks do not forward multicast: use --hosts or \
+                     --discovery there"
+                }
+                Some(Transport::Tcp) => {
+                    "multicast lines. Most cloud networks do not forward multicast: use --hosts or \
+                     --discovery there. Members respond by connecting to an ephemeral TCP port of \
+                     this host, which a firewall may block. Members that use UDP need --transport udp"
+                }
+                None => "discovery lines",
             };
             Finding::new(Kind::Fail, "discovery", text).remedy(format!(
                 "a member would stay alone; if one is running, run doctor on its host too and compare \
@@ -223,12 +243,38 @@ fn check_multicast_discovery(
             observed
         }
         Err(e) => {
-            let text = format!("cannot listen to multicast group {group}: {e}");
-            let remedy = "another process has bound the port exclusively: set mcast_port";
-            findings.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
+            findings.add(cannot_listen(group, &e));
             ObservedTraffic::default()
         }
     }
+}
+
+/// Sends discovery requests to the multicast group of MPING.
+fn check_mping_discovery(
+    settings: &Settings,
+    choice: &BindChoice,
+    group: SocketAddr,
+    a: &DoctorArgs,
+    findings: &mut Findings,
+) -> ObservedTraffic {
+    let Some(cluster) = a.cluster.as_deref() else { return ObservedTraffic::default() };
+    match multicast::query_mping(settings, choice, group, cluster, a.listen) {
+        Ok(observed) => {
+            let queried = format!("queried {group} for {:?}", a.listen);
+            report_observed(settings, &observed, &queried, Some(cluster), findings);
+            observed
+        }
+        Err(e) => {
+            findings.add(cannot_listen(group, &e));
+            ObservedTraffic::default()
+        }
+    }
+}
+
+fn cannot_listen(group: SocketAddr, error: &std::io::Error) -> Finding {
+    let text = format!("cannot listen to multicast group {group}: {error}");
+    let remedy = "another process has bound the port exclusively: set mcast_port";
+    Finding::new(Kind::Fail, "multicast", text).remedy(remedy)
 }
 
 /// Probes the `listed` addresses, and the local addresses found in use (`taken`).
@@ -422,4 +468,20 @@ fn report(settings: &Settings, findings: &Findings) -> String {
         findings.verdict(),
         settings.lines(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stack_is_a_failure_only_if_it_is_invalid() {
+        let check = |config: &Config| check_stack(config, &Settings::of(config), None);
+        let valid = Config::default();
+        assert_eq!(check(&valid).kind, Kind::Ok);
+
+        let invalid = check(&Config::from_plan(valid.plan().clone().without("UNICAST3")));
+        assert_eq!(invalid.kind, Kind::Fail);
+        assert!(invalid.text.contains("GMS needs a protocol"), "{invalid:?}");
+    }
 }

@@ -1,5 +1,7 @@
 //! Tests multicast loopback and observes the traffic on a multicast group.
 
+use super::RESPONSE_TIMEOUT;
+use super::connect::{self, Outcome};
 use super::discovery::{ObservedTraffic, Requester};
 use super::finding::{Finding, Kind};
 use super::host::LOCAL_NETWORK_REMEDY;
@@ -9,7 +11,7 @@ use rgroups::{BindChoice, ObservedView};
 use rgroups_wire::ProtId;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Number of probes in the loopback test.
@@ -18,6 +20,8 @@ const PROBES: usize = 20;
 const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between discovery requests.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between two checks for incoming connections.
+const ACCEPT_INTERVAL: Duration = Duration::from_millis(20);
 /// Prefix of a probe. Members never send it, and none listens on the probe port.
 const PROBE_PREFIX: &[u8] = b"rgroups doctor ";
 
@@ -36,7 +40,7 @@ pub(crate) fn check_loopback(
     group: SocketAddr,
 ) -> Finding {
     let interface = choice.interface.as_deref().unwrap_or("its interface");
-    let ttl = settings.value("UDP", "ip_ttl").unwrap_or(8);
+    let ttl = settings.multicast_ttl();
     // Pick a currently unused port, so that the receiver does not share it.
     let probe_addr = match UdpSocket::bind((choice.ip, 0)).and_then(|s| s.local_addr()) {
         Ok(at) => SocketAddr::new(group.ip(), at.port()),
@@ -83,7 +87,7 @@ pub(crate) fn check_loopback(
 
 /// Reports whether multicast is known to work between hosts, which [`check_loopback`] cannot show.
 ///
-/// `observed` is the result of [`listen`], and `views` are those that were found by multicast alone.
+/// `observed` is the result of [`listen`] or [`query_mping`], and `views` are those that were found by multicast alone.
 pub(crate) fn check_other_hosts(
     observed: Option<&ObservedTraffic>,
     views: &[ObservedView],
@@ -129,8 +133,8 @@ fn send_failed(text: &str, error: &io::Error, os: &str) -> Finding {
 
 fn fail(text: String) -> Finding {
     Finding::new(Kind::Fail, "multicast", text).remedy(
-        "multicast does not work: choose another interface (bind_addr), or use \
-         --transport tcp with the members' addresses in --hosts",
+        "multicast does not work: choose another interface (bind_addr), or find the members \
+         with --hosts or --discovery, which use TCP only",
     )
 }
 
@@ -142,7 +146,7 @@ pub(crate) fn listen(
     cluster: Option<&str>,
     time: Duration,
 ) -> io::Result<ObservedTraffic> {
-    let pair = SocketPair::open(choice, group, settings.value("UDP", "ip_ttl").unwrap_or(8))?;
+    let pair = SocketPair::open(choice, group, settings.multicast_ttl())?;
     let requester = Requester::new(
         pair.sender.local_addr()?,
         cluster.unwrap_or_default(),
@@ -180,6 +184,54 @@ pub(crate) fn listen(
         }
     }
     Ok(observed)
+}
+
+/// Sends discovery requests for `cluster` to the group of MPING for `time`. Members respond by
+/// connecting to the requester, and their handshakes reveal their versions.
+pub(crate) fn query_mping(
+    settings: &Settings,
+    choice: &BindChoice,
+    group: SocketAddr,
+    cluster: &str,
+    time: Duration,
+) -> io::Result<ObservedTraffic> {
+    let pair = SocketPair::open(choice, group, settings.multicast_ttl())?;
+    let listener = TcpListener::bind((choice.ip, 0))?;
+    listener.set_nonblocking(true)?;
+    let requester = &Requester::new(listener.local_addr()?, cluster, ProtId::MPING, settings.wire);
+    let end = Instant::now() + time;
+    std::thread::scope(|scope| {
+        let mut readers = Vec::new();
+        let mut next_request = Instant::now();
+        while Instant::now() < end && readers.len() < connect::MAX_PROBED {
+            if Instant::now() >= next_request {
+                // Ignore a send error: no member will respond, and the caller reports that.
+                let _ = pair.sender.send_to(&requester.mping_request(), group);
+                next_request += DISCOVERY_INTERVAL;
+            }
+            let Ok((mut stream, from)) = listener.accept() else {
+                std::thread::sleep(ACCEPT_INTERVAL);
+                continue;
+            };
+            // On some systems, the connection inherits the mode of the listener.
+            stream.set_nonblocking(false)?;
+            // The connection stays open until the end, so that the member does not reconnect.
+            readers.push(scope.spawn(move || {
+                let outcome =
+                    connect::read_incoming(&mut stream, from, requester, RESPONSE_TIMEOUT);
+                (stream, outcome)
+            }));
+        }
+        let mut observed = ObservedTraffic::default();
+        for reader in readers {
+            let Ok((stream, Outcome::Member(traffic))) = reader.join() else { continue };
+            if traffic.incompatible_versions.is_empty() {
+                connect::close(stream, settings.wire);
+            }
+            observed.join(traffic);
+        }
+        Ok(observed)
+    })
 }
 
 fn receive(s: &UdpSocket, buffer: &mut [u8], until: Instant) -> io::Result<(usize, SocketAddr)> {

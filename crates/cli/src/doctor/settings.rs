@@ -104,6 +104,11 @@ impl Settings {
         Some(SocketAddr::new(self.value("MPING", "mcast_addr").unwrap_or(default), port))
     }
 
+    /// Returns the time to live of multicasts, in hops.
+    pub(crate) fn multicast_ttl(&self) -> u32 {
+        self.value("UDP", "ip_ttl").or(self.value("MPING", "ip_ttl")).unwrap_or(8)
+    }
+
     /// Returns all settings, one per line, for a bug report.
     pub(crate) fn lines(&self) -> String {
         let line = |s: &Setting| format!("{}.{}={}\n", s.protocol, s.attribute, s.value);

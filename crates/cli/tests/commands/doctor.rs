@@ -6,7 +6,7 @@
 
 use crate::RGROUPS;
 use crate::forge;
-use rgroups_test_support::{CommandOutput, Net, TIMEOUT};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, eventually};
 use serde_json::Value;
 use std::io::Read;
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -22,13 +22,26 @@ fn port() -> u16 {
     36_000 + (std::process::id() % 100) as u16 * 20 + NEXT.fetch_add(2, Ordering::Relaxed)
 }
 
-/// Runs `doctor` on the loopback interface with this multicast port.
+/// Runs `doctor` for UDP on the loopback interface with this multicast port.
 fn on_loopback(port: u16, extra_args: &[&str]) -> CommandOutput {
     let port = format!("-DUDP.mcast_port={port}");
-    RGROUPS.run(
-        &[&["--json", "doctor", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port], extra_args]
-            .concat(),
-    )
+    let udp = ["--transport=udp", "-DUDP.bind_addr=127.0.0.1", "-DUDP.ip_ttl=0", &port];
+    RGROUPS.run(&[&["--json", "doctor"], &udp[..], extra_args].concat())
+}
+
+/// Runs `doctor` for the default stack, which stays on loopback, with this multicast port.
+fn with_default_stack(port: u16, extra_args: &[&str]) -> CommandOutput {
+    let port = format!("-DMPING.mcast_port={port}");
+    RGROUPS.run(&[&["--json", "doctor", "--listen=2s", &port], extra_args].concat())
+}
+
+/// Starts member A of cluster `demo` with the default stack and this multicast port.
+fn start_default_member(port: u16, extra_args: &[&str]) -> Proc {
+    let port = format!("-DMPING.mcast_port={port}");
+    let args = ["--json", "chat", "demo", "-n", "A", &port];
+    let mut member = RGROUPS.start(&[&args, extra_args].concat());
+    member.view(TIMEOUT, &["A"]);
+    member
 }
 
 fn lines(e: &CommandOutput) -> Vec<Value> {
@@ -99,9 +112,9 @@ fn responding_members_are_listed_with_their_role() {
     let net = Net::udp(RGROUPS);
     let mut a = net.start("chat", "evil\x1b[2J", &[]);
     a.find(TIMEOUT, |v| v["type"] == "view");
-    let settings: Vec<&str> = net.settings().collect();
+    let options: Vec<&str> = net.options().collect();
     let ended = RGROUPS.run(
-        &[&["--json", "doctor", "--cluster", "demo", "--listen", "5s"], settings.as_slice()]
+        &[&["--json", "doctor", "--cluster", "demo", "--listen", "5s"], options.as_slice()]
             .concat(),
     );
     let seen = texts(&ended, "seen", "members");
@@ -257,11 +270,13 @@ fn non_jgroups_traffic_is_a_warning() {
 
 #[test]
 fn unknown_interface_fails_and_lists_the_available_ones() {
-    for rule in ["match-interface:no-such-interface", "203.0.113.7"] {
-        let rule = format!("-DUDP.bind_addr={rule}");
+    for (rule, is_literal) in [("match-interface:no-such-interface", false), ("203.0.113.7", true)]
+    {
+        let rule = format!("-DTCP.bind_addr={rule}");
         let ended = RGROUPS.run(&["--json", "--insecure", "doctor", &rule]);
         let found = texts(&ended, "fail", "bind");
         assert!(found[0].contains("127.0.0.1"), "{found:?}");
+        assert_eq!(found[0].starts_with("cannot bind"), is_literal, "{found:?}");
         assert_eq!(ended.code, Some(6));
     }
 }
@@ -270,13 +285,13 @@ fn unknown_interface_fails_and_lists_the_available_ones() {
 fn text_output_and_report_file_list_each_check() {
     let file = std::env::temp_dir().join(format!("rgroups-doctor-{}.txt", std::process::id()));
     let path = file.to_str().expect("a string");
-    let port = format!("-DUDP.mcast_port={}", port());
-    let args = ["doctor", "-DUDP.bind_addr=127.0.0.1", &port, "--listen", "100ms"];
+    let port = format!("-DMPING.mcast_port={}", port());
+    let args = ["doctor", &port, "--listen", "100ms"];
     let ended = RGROUPS.run(&[&args[..], &["--report", path]].concat());
     assert!(ended.stdout[0].starts_with(" ok    config       "), "{:?}", ended.stdout);
     assert!(ended.stdout.last().is_some_and(|l| l.contains("failures, ")), "{:?}", ended.stdout);
     let report = std::fs::read_to_string(&file).expect("written");
-    assert!(report.starts_with("rgroups ") && report.contains("\nUDP.mcast_port="), "{report}");
+    assert!(report.starts_with("rgroups ") && report.contains("\nMPING.mcast_port="), "{report}");
     assert!(report.contains(&ended.stdout[1]), "{report}");
     let _ = std::fs::remove_file(file);
 }
@@ -344,6 +359,125 @@ fn port_is_a_failure_only_if_it_is_taken() {
         let ended = RGROUPS.run(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(texts(&ended, "fail", "ports").len(), usize::from(fails), "{ended:?}");
     }
+}
+
+#[test]
+fn monitor_port_is_a_failure_only_if_its_whole_range_is_taken() {
+    let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+    let port_of = |listener: &TcpListener| listener.local_addr().expect("bound").port();
+    let mut listeners = [bind(), bind()];
+    listeners.sort_by_key(port_of);
+    let [transport, monitor] = listeners;
+    let bind_port = format!("-DTCP.bind_port={}", port_of(&transport));
+    let offset = format!("-DFD_SOCK2.offset={}", port_of(&monitor) - port_of(&transport));
+    drop(transport);
+    for (range, kind) in [("-DFD_SOCK2.port_range=0", "fail"), ("-DFD_SOCK2.port_range=9", "ok")] {
+        let ended = with_default_stack(port(), &[&bind_port, &offset, range]);
+        assert!(texts(&ended, kind, "ports").concat().contains("FD_SOCK2"), "{ended:?}");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn buffer_is_a_warning_only_if_the_kernel_limits_it() {
+    // Linux never grants more than 1 GiB.
+    let ended = with_default_stack(port(), &["-DTCP.recv_buf_size=2000000000"]);
+    let found = texts(&ended, "warn", "buffers");
+    assert!(found.concat().starts_with("recv_buf_size: requested 2000000000"), "{ended:?}");
+    assert_eq!(remedy(&ended, "warn", "buffers"), "sysctl -w net.core.rmem_max=2000000000");
+
+    let ended = with_default_stack(port(), &["-DTCP.recv_buf_size=8192"]);
+    assert!(texts(&ended, "ok", "buffers").concat().contains("recv_buf_size 8192"), "{ended:?}");
+    assert!(texts(&ended, "warn", "buffers").is_empty(), "{ended:?}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn multicast_port_that_is_bound_exclusively_is_a_failure() {
+    let udp = UdpSocket::bind((GROUP, 0)).expect("bound");
+    let mping = UdpSocket::bind("232.5.6.7:0").expect("bound");
+    for ended in [
+        on_loopback(udp.local_addr().expect("bound").port(), &[]),
+        with_default_stack(mping.local_addr().expect("bound").port(), &["--cluster=demo"]),
+    ] {
+        let found = texts(&ended, "fail", "multicast");
+        assert!(found.concat().starts_with("cannot listen to multicast group"), "{ended:?}");
+    }
+}
+
+#[test]
+fn provider_fails_only_if_its_source_cannot_be_read() {
+    let file = write("not-a-directory", "");
+    let directory = format!("{file}-empty");
+    std::fs::create_dir_all(&directory).expect("created");
+    for (source, fails) in [(&file, true), (&directory, false)] {
+        let url = format!("--discovery=file://{source}");
+        let args =
+            ["--json", "doctor", "--cluster=demo", "--listen=1s", "-DTCP.bind_addr=127.0.0.1"];
+        let ended = RGROUPS.run(&[&args[..], &[&url, "-DTCP.bind_port=0"]].concat());
+        let failures = texts(&ended, "fail", "discovery").concat();
+        assert_eq!(failures.contains("failed to look up members"), fails, "{ended:?}");
+        let notes = texts(&ended, "note", "discovery").concat();
+        assert_eq!(notes.contains("the provider lists no address"), !fails, "{ended:?}");
+    }
+}
+
+#[test]
+fn two_members_are_a_warning_only_if_their_views_differ() {
+    // Without initial hosts, the members cannot find each other.
+    let isolated = ["-DTCPPING.initial_hosts="];
+    for (args, view, expected) in [
+        (&isolated[..], &["B"][..], &["the members report 2 different views"][..]),
+        (&[], &["A", "B"], &[]),
+    ] {
+        let net = Net::tcp(RGROUPS);
+        let mut a = net.start("chat", "A", args);
+        a.view(TIMEOUT, &["A"]);
+        let mut b = net.start("chat", "B", args);
+        b.view(TIMEOUT, view);
+        let ended = on_net(&net, &[]);
+        assert_eq!(texts(&ended, "seen", "members").len(), 2, "{ended:?}");
+        assert_eq!(texts(&ended, "warn", "groups"), expected, "{ended:?}");
+    }
+}
+
+#[test]
+fn member_that_is_still_joining_responds_without_a_view() {
+    let net = Net::udp(RGROUPS);
+    let _joiner = net.start("chat", "A", &["-DGMS.must_join_timeout=600s", "--join-timeout=600s"]);
+    // The member prints nothing until it has joined.
+    assert!(eventually(TIMEOUT, || !texts(&on_net(&net, &[]), "seen", "members").is_empty()));
+    let ended = on_net(&net, &[]);
+    assert_eq!(texts(&ended, "warn", "groups"), ["members responded, but discovery found no view"]);
+    assert!(texts(&ended, "fail", "discovery").is_empty(), "{ended:?}");
+}
+
+#[test]
+fn default_stack_finds_a_member_without_a_complaint_on_either_side() {
+    let port = port();
+    let mut a = start_default_member(port, &[]);
+    let ended = with_default_stack(port, &["--cluster=demo"]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(texts(&ended, "seen", "members").concat().starts_with("A (127.0.0.1:"), "{ended:?}");
+    assert!(texts(&ended, "ok", "discovery").concat().contains("found view [A|0]"), "{ended:?}");
+    assert!(texts(&ended, "note", "ports").is_empty(), "{ended:?}");
+    assert_eq!(texts(&ended, "skip", "multicast"), ["not tested: multicast between hosts"]);
+
+    assert_eq!(with_default_stack(port, &[]).code, Some(0));
+    a.close_input();
+    assert_eq!(a.wait(TIMEOUT).warnings(), "");
+}
+
+#[test]
+fn default_stack_names_a_member_of_another_version() {
+    let port = port();
+    let _a = start_default_member(port, &["-DTCP.wire_version=5.4"]);
+    let ended = with_default_stack(port, &["--cluster=demo"]);
+    assert!(remedy(&ended, "fail", "versions").contains("wire_version to 5.4.12"), "{ended:?}");
+
+    let port = format!("-DMPING.mcast_port={port}");
+    let view = RGROUPS.run(&["view", "demo", "--timeout=1s", &port]);
+    assert!(view.stderr.contains("uses JGroups 5.4.12, and this member"), "{view:?}");
 }
 
 #[test]
@@ -462,6 +596,24 @@ fn join_names_a_security_protocol_that_only_one_side_runs() {
 }
 
 #[test]
+fn keystore_is_a_failure_only_if_it_cannot_be_opened() {
+    for (password, fails) in [("wrong", true), ("store-secret", false)] {
+        let encrypt = format!(
+            "<SYM_ENCRYPT keystore_name='{}/../security/testdata/aes.p12' store_password='{password}' alias='MYKEY'/>",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let stack = stack_file("keystore", port(), [&encrypt, "", ""]);
+        let ended = RGROUPS.run(&["--json", "doctor", "--listen=100ms", "-c", &stack]);
+        assert_eq!(
+            texts(&ended, "fail", "crypto").concat().contains("aes.p12"),
+            fails,
+            "{ended:?}"
+        );
+        assert_eq!(ended.code, Some(if fails { 6 } else { 0 }), "{ended:?}");
+    }
+}
+
+#[test]
 fn certificate_for_only_one_side_is_a_failure() {
     use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -551,7 +703,7 @@ fn doctor_detects_a_network_without_multicast() {
     assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 10.7.7.1 (default"), "{ended:?}");
     let found = texts(&ended, "fail", "multicast");
     assert!(found[0].contains("cannot be joined on card0"), "{found:?}");
-    assert!(remedy(&ended, "fail", "multicast").contains("--transport tcp"));
+    assert!(remedy(&ended, "fail", "multicast").contains("--hosts"));
     assert_eq!(ended.code, Some(6));
 }
 
@@ -586,9 +738,13 @@ fn firewall_clock_and_cpu_are_checked() {
 #[ignore = "needs user namespaces"]
 fn interface_without_multicast_is_detected() {
     let setup = format!("{INTERFACE}; ip link set card0 multicast off");
-    let ended = in_namespace(&setup, &["--listen", "100ms"]);
-    assert_eq!(texts(&ended, "fail", "interface"), ["card0 has multicast disabled"]);
-    assert_eq!(ended.code, Some(6));
+    for args in [&[][..], &["--transport=udp", "--listen=100ms"]] {
+        let ended = in_namespace(&setup, args);
+        assert_eq!(texts(&ended, "fail", "interface"), ["card0 has multicast disabled"]);
+        assert_eq!(ended.code, Some(6));
+    }
+    let ended = in_namespace(&setup, &["--hosts=10.7.7.1:7800"]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
 }
 
 #[test]
@@ -603,9 +759,17 @@ fn second_interface_is_a_warning() {
 
 #[test]
 #[ignore = "needs user namespaces"]
+fn container_bridge_is_not_an_unused_interface() {
+    let ended = in_namespace(&format!("{INTERFACE}; add docker0 172.17.0.1"), &[]);
+    assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 "), "{ended:?}");
+    assert!(texts(&ended, "warn", "bind").is_empty(), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
 fn interface_that_is_down_is_a_failure() {
     let setup = format!("{INTERFACE}; ip link set card0 down");
-    let args = ["-DUDP.bind_addr=10.7.7.1", "--listen", "100ms"];
+    let args = ["-DTCP.bind_addr=10.7.7.1", "--listen", "100ms"];
     let ended = in_namespace(&setup, &args);
     let found = [texts(&ended, "fail", "interface"), texts(&ended, "fail", "multicast")].concat();
     assert!(!found.is_empty(), "{ended:?}");
@@ -653,16 +817,19 @@ fn ipv6_only() -> String {
 #[test]
 #[ignore = "needs user namespaces"]
 fn ipv6_only_host_uses_its_ipv6_address() {
-    let ended = in_namespace(&ipv6_only(), &["--listen", "100ms"]);
-    assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 fd00::1 (default"), "{ended:?}");
-    assert!(texts(&ended, "ok", "multicast")[0].contains("ff0e::8:8:8"), "{ended:?}");
-    assert_eq!(ended.code, Some(0));
+    let udp = ["--transport=udp", "--listen=100ms"];
+    for (args, group) in [(&[][..], "ff0e::5:6:7"), (&udp, "ff0e::8:8:8")] {
+        let ended = in_namespace(&ipv6_only(), args);
+        assert!(texts(&ended, "ok", "bind")[0].starts_with("card0 fd00::1 (default"), "{ended:?}");
+        assert!(texts(&ended, "ok", "multicast")[0].contains(group), "{ended:?}");
+        assert_eq!(ended.code, Some(0));
+    }
 }
 
 #[test]
 #[ignore = "needs user namespaces"]
 fn loopback_bind_address_is_a_warning() {
-    let args = ["-DUDP.bind_addr=127.0.0.1", "--listen", "100ms"];
+    let args = ["-DTCP.bind_addr=127.0.0.1", "--listen", "100ms"];
     let ended = in_namespace(&ipv6_only(), &args);
     let found = texts(&ended, "warn", "bind");
     assert!(found[0].contains("loopback") && found[0].contains("card0 fd00::1"), "{found:?}");
@@ -670,10 +837,83 @@ fn loopback_bind_address_is_a_warning() {
 
 #[test]
 #[ignore = "needs user namespaces"]
+fn loopback_is_no_warning_on_a_host_without_a_network() {
+    let ended = in_namespace("true", &["-DTCP.bind_addr=127.0.0.1"]);
+    assert!(texts(&ended, "ok", "bind")[0].starts_with("lo 127.0.0.1"), "{ended:?}");
+    assert!(texts(&ended, "warn", "bind").is_empty(), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn multicast_loss_is_a_warning_only_if_some_probes_arrive() {
+    for (selection, kind, expected) in [
+        ("numgen inc mod 2 0", "warn", "10 of 20 looped back"),
+        ("", "fail", " 0 of 20 looped back"),
+        ("udp dport 9", "ok", "20 of 20 looped back"),
+    ] {
+        let setup = format!(
+            "{INTERFACE}; nft 'add table ip filter; \
+             add chain ip filter input {{ type filter hook input priority 0; }}; \
+             add rule ip filter input ip daddr 232.5.6.7 ip protocol udp {selection} drop'"
+        );
+        let ended = in_namespace(&setup, &[]);
+        assert!(texts(&ended, kind, "multicast").concat().contains(expected), "{ended:?}");
+        assert_eq!(texts(&ended, "warn", "multicast").len(), usize::from(kind == "warn"));
+    }
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn host_is_unreachable_only_if_it_does_not_refuse() {
+    let ended = in_namespace(INTERFACE, &["--hosts=10.7.7.2:7800"]);
+    let found = texts(&ended, "warn", "discovery");
+    assert!(found.concat().contains("unreachable: 10.7.7.2:7800"), "{ended:?}");
+
+    let ended = in_namespace(INTERFACE, &["--hosts=10.7.7.1:7800"]);
+    assert!(texts(&ended, "note", "discovery").concat().contains("refused"), "{ended:?}");
+    assert!(texts(&ended, "warn", "discovery").is_empty(), "{ended:?}");
+}
+
+/// Runs `doctor` with the default stack and a cluster key, while a member runs in another network
+/// namespace. The interface of `doctor` drops the incoming packets that match `blocked`.
+fn with_keyed_member_on_another_host(blocked: &str) -> CommandOutput {
+    // The script's first argument is the binary.
+    let script = format!(
+        "dir=$(mktemp -d); trap 'kill $!; wait; rm -r $dir' EXIT; mount -t tmpfs none /run; \
+         \"$1\" keygen $dir/key >&2; export RGROUPS_KEY_FILE=$dir/key; \
+         ip netns add far; ip link add card0 type veth peer name card1 netns far; \
+         ip addr add 10.7.7.1/24 dev card0; ip link set card0 up; \
+         ip -n far addr add 10.7.7.2/24 dev card1; ip -n far link set card1 up; \
+         ip netns exec far timeout 60 \"$1\" recv demo -n A -DTCP.bind_addr=10.7.7.2 >&2 & \
+         \"$1\" view demo --timeout=30s -DTCP.bind_addr=10.7.7.1 >&2; \
+         nft 'add table ip filter; \
+         add chain ip filter input {{ type filter hook input priority 0; }}; \
+         add rule ip filter input iifname card0 {blocked} drop'; \
+         \"$1\" --json doctor --cluster=demo; exit"
+    );
+    in_namespace(&script, &[])
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn default_stack_needs_connections_from_the_other_host() {
+    let ended = with_keyed_member_on_another_host("tcp dport 9");
+    let works = "multicast works between this host and 10.7.7.2";
+    assert!(texts(&ended, "ok", "multicast").concat().contains(works), "{ended:?}");
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+
+    let ended = with_keyed_member_on_another_host("tcp flags syn / syn,ack");
+    assert_eq!(texts(&ended, "skip", "multicast"), ["not tested: multicast between hosts"]);
+    let remedy = remedy(&ended, "fail", "discovery");
+    assert!(remedy.contains("firewall") && remedy.contains("--hosts"), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
 fn probe_finds_a_member_on_an_ipv6_only_host() {
     // The script's first argument is the binary. It ends with the probe and never runs `doctor`.
     let script = format!(
-        "{}; timeout 30 \"$1\" recv demo -n A --insecure -DUDP.diag.enabled=true >/dev/null 2>&1 & \
+        "{}; timeout 30 \"$1\" recv demo -n A --insecure -DTCP.diag.enabled=true >/dev/null 2>&1 & \
          for i in $(seq 20); do \"$1\" --json probe | grep physical && break; done; \
          echo '{{}}'; kill $!; exit",
         ipv6_only()
