@@ -8,8 +8,8 @@ use crate::{join, output};
 use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity, Tier};
 use serde_json::json;
 
-/// The stack used without `--config`.
-const DEFAULT: &str = "udp.xml";
+/// The name under which the stack without `--config` is reported.
+const DEFAULT: &str = "default";
 
 /// The name under which the stack of `--discovery` is reported.
 const DISCOVERY: &str = "--discovery";
@@ -48,12 +48,13 @@ fn load(file: &str, stack: &StackArgs) -> Result<Config, Failure> {
     try_load(file, stack)?.map_err(|e| Failure::config_error(&e))
 }
 
-/// Loads a file, a preset or the stack of `--discovery`. The outer error is a usage error.
+/// Loads a file, a preset, the default stack or that of `--discovery`. The outer error is a usage error.
 fn try_load(file: &str, stack: &StackArgs) -> Result<Result<Config, ConfigError>, Failure> {
     match &stack.discovery {
         Some(url) if file == DISCOVERY || stack.config.is_some() => {
             join::discovery_config(url, stack)
         }
+        Some(_) | None if file == DEFAULT => Ok(join::loader(stack)?.apply(Config::default())),
         Some(_) | None => Ok(join::loader(stack)?.load(file)),
     }
 }

@@ -212,7 +212,7 @@ fn no_view(
                 }
                 Some(Transport::Tcp) => {
                     "multicast lines. Most cloud networks do not forward multicast: use --hosts or \
-                     --discovery there. Members respond by connecting to an ephemeral TCP port of \
+                     --discovery there. Members respond by connecting to a TCP port of \
                      this host, which a firewall may block. Members that use UDP need --transport udp"
                 }
                 None => "discovery lines",

@@ -72,8 +72,15 @@ fn presets_are_checked_shown_converted_and_compared() {
     let shown =
         RGROUPS.run(&["config", "show", "-c", "tcp", "--to", "toml", "-D", "MFC.max_credits=1M"]);
     assert!(shown.stdout.contains(&"max_credits = 1000000".to_owned()), "{:?}", shown.stdout);
-    let explained =
-        RGROUPS.run(&["config", "explain", "UDP.mcast_port", "-D", "jgroups.udp.mcast_port=5"]);
+    let explained = RGROUPS.run(&[
+        "config",
+        "explain",
+        "UDP.mcast_port",
+        "-c",
+        "udp",
+        "-D",
+        "jgroups.udp.mcast_port=5",
+    ]);
     assert!(explained.stdout[0].contains(" 5 "), "{:?}", explained.stdout);
     assert_eq!(RGROUPS.run(&["config", "explain", "UDP.mcast_prot"]).code, Some(3));
     assert_eq!(RGROUPS.run(&["config", "diff", "udp", "tcp"]).code, Some(6));

@@ -20,7 +20,7 @@ fn another_transport_is_a_usage_error() {
 fn empty_variable_counts_as_unset() {
     let ended =
         RGROUPS.start_with_env(&["config", "show"], &[("RGROUPS_DISCOVERY", "")]).wait(TIMEOUT);
-    assert!(ended.stdout.iter().any(|line| line.contains("<UDP")), "{ended:?}");
+    assert!(ended.stdout.iter().any(|line| line.contains("<MPING")), "{ended:?}");
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub use tier::Tier;
 
 use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::datagram::DatagramConfig;
+use crate::protocols::discovery::MpingConfig;
 use crate::protocols::failure::{FdAll3Config, FdAllConfig};
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::gms::GmsConfig;
@@ -44,8 +45,11 @@ use crate::types::metadata::Metadata;
 use crate::wire::{Context, ProtId};
 use crate::{Facility, Protocol};
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+
+/// The smallest `port_range` in which observers leave enough ports to the members of their host.
+const MIN_SHARED_PORT_RANGE: u16 = 10;
 
 /// The description of a stack: its protocols, bottom first, with their configurations.
 #[derive(Clone, Debug, Default)]
@@ -343,6 +347,9 @@ impl StackPlan {
     /// Returns the plan of an [observer] of groups that use this plan: the
     /// protocols up to discovery, and the observer layer. Its transport binds to an ephemeral port,
     /// so that it never occupies the port of a member.
+    ///
+    /// With MPING, members respond by connecting to the observer, and a firewall may admit only the transport's
+    /// ports. The observer then uses the upper half of these, if there are enough to spare.
     pub fn for_observer(&self) -> Self {
         let spec = |p: &ProtocolConfig| p.build().spec();
         let last =
@@ -353,6 +360,16 @@ impl StackPlan {
         let top = ProtocolConfig::custom(observer::SERVICE.0, Observer::default);
         let plan = Self::new(kept.chain([top]));
         match self.transport() {
+            Some(t @ TransportConfig::Tcp(tcp))
+                if self.config::<MpingConfig>().is_some()
+                    && tcp.bind_port != 0
+                    && tcp.port_range >= MIN_SHARED_PORT_RANGE =>
+            {
+                let skipped = tcp.port_range / 2;
+                plan.with(t.name(), "bind_port", &tcp.bind_port.saturating_add(skipped).to_string())
+                    .with(t.name(), "port_range", &(tcp.port_range - skipped).to_string())
+                    .with(t.name(), "external_port", "0")
+            }
             Some(t @ (TransportConfig::Udp(_) | TransportConfig::Tcp(_))) => {
                 plan.with(t.name(), "bind_port", "0").with(t.name(), "external_port", "0")
             }

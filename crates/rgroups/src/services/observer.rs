@@ -36,7 +36,8 @@ pub struct Observer(Channel);
 impl ChannelBuilder {
     /// Creates an [`Observer`], which queries the cluster without joining it.
     ///
-    /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is.
+    /// It uses the stack up to discovery, and binds to an ephemeral port whatever `bind_port` is. With
+    /// the default stack, members connect to it, so it takes a port from the upper half of their range.
     /// Metadata, handlers and the settings of the store are ignored. Selecting the bind address
     /// may query the discovery source, which blocks for at most 4 s.
     ///

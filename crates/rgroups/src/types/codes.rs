@@ -282,7 +282,7 @@ pub const ALL: &[Code] = &[
         "RG0314",
         None,
         "an observer found no member of the cluster, or none that reported its view",
-        "check the cluster name, and use the members' transport, discovery settings and key",
+        "check the cluster name, and use the members' transport, discovery settings and key; `rgroups doctor` checks IP multicast",
     ),
     code(
         "RG0315",

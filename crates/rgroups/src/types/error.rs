@@ -215,8 +215,8 @@ impl Diagnose for ConnectError {
                 Some(format!("set {attribute} to an IP address, or to a rule that matches one"))
             }
             ConnectError::Bind { what, .. } if what.starts_with("multicast") => Some(
-                "IP multicast is not available on this host: use Config::tcp, or set \
-                 UDP.ip_mcast=false with a different discovery protocol"
+                "IP multicast is not available on this host: use TCP with seeds (--hosts) or a \
+                 discovery source (--discovery)"
                     .into(),
             ),
             ConnectError::Bind { source, .. }

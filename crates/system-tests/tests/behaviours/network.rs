@@ -156,14 +156,12 @@ pub(crate) const ENVIRONMENT: &[Behaviour] = &[
     row(
         "T08",
         "broken multicast and small buffers are reported with a remedy, and lose no message",
-        Partial(
-            &[
-                "doctor_detects_a_network_without_multicast",
-                "connect_fails_without_a_multicast_route",
-                "swarm_passes_with_packet_loss",
-            ],
-            "`rgroups doctor` measures the buffers, but no test runs it with a small limit",
-        ),
+        Full(&[
+            "doctor_detects_a_network_without_multicast",
+            "buffer_is_a_warning_only_if_the_kernel_limits_it",
+            "connect_fails_without_a_multicast_route",
+            "swarm_passes_with_packet_loss",
+        ]),
     ),
     row(
         "T09",

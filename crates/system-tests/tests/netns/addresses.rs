@@ -8,6 +8,7 @@ crate::tests![
     node_exits_when_its_address_is_gone,
     node_exits_when_discovery_lists_another_address_of_its_host,
     joiner_waits_while_its_host_refuses_all_connections,
+    observer_needs_only_the_ports_of_members,
 ];
 
 /// Exceeds two address checks and the node's next look at its health.
@@ -97,4 +98,15 @@ fn redirect_to_missing_proxy(world: &Testbed, host: usize) {
     world.nft(host, "add table ip mesh");
     world.nft(host, "add chain ip mesh out { type nat hook output priority -100 ; }");
     world.nft(host, "add rule ip mesh out tcp dport 7800-7999 redirect to 15001");
+}
+
+fn observer_needs_only_the_ports_of_members() {
+    let world = Testbed::new("tcp");
+    world.nft(2, "add table ip wall");
+    world.nft(2, "add chain ip wall in { type filter hook input priority 0 ; }");
+    world.nft(2, "add rule ip wall in tcp flags syn / syn,ack tcp dport != 7800-7999 drop");
+    let mut member = world.start(1, &["recv", "demo", "-n", "A"]);
+    await_view(&mut member, &["A"]);
+    let ended = world.start(2, &["view", "demo"]).wait(GROUP_FORMATION_TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
 }
