@@ -80,6 +80,9 @@ fn running_members_follow_their_key_files() {
                 await_log(member, "reloaded", done + 1);
             }
         }
+        for member in [&a, &b] {
+            assert!(!member.stderr().contains("RG0501"), "{}", member.stderr());
+        }
         // An invalid file leaves the member with its keys.
         std::fs::write(&files[0], "").unwrap();
         await_log(&a, "RG0501", 1);

@@ -334,25 +334,37 @@ fn capture_of_a_keyed_group_has_no_payload_and_no_name() {
     }
 }
 
+/// Returns a nonblocking socket that receives the multicasts of a UDP group.
+fn multicast_tap(config: &Config) -> UdpSocket {
+    let port: u16 =
+        config.plan().get("UDP", "mcast_port").expect("a port").parse().expect("a number");
+    let tap =
+        socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None).expect("a socket");
+    tap.set_reuse_address(true)
+        .and(tap.bind(&SocketAddr::from(([239, 8, 8, 8], port)).into()))
+        .expect("bound");
+    tap.join_multicast_v4(&[239, 8, 8, 8].into(), &[127, 0, 0, 1].into())
+        .and(tap.set_nonblocking(true))
+        .expect("joined");
+    tap.into()
+}
+
+/// Returns the datagrams that wait in a nonblocking socket.
+fn received(tap: &UdpSocket) -> Vec<Vec<u8>> {
+    let mut buffer = vec![0; 70_000];
+    std::iter::from_fn(|| tap.recv(&mut buffer).ok().map(|n| buffer[..n].to_vec())).collect()
+}
+
 #[test]
 fn forged_and_replayed_datagrams_are_counted_and_have_no_effect() {
     let config = common::config(Kind::Udp).with_cluster_key(key());
-    let port: u16 = config.plan().get("UDP", "mcast_port").unwrap().parse().unwrap();
-    let tap = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None).unwrap();
-    tap.set_reuse_address(true)
-        .and(tap.bind(&SocketAddr::from(([239, 8, 8, 8], port)).into()))
-        .unwrap();
-    tap.join_multicast_v4(&[239, 8, 8, 8].into(), &[127, 0, 0, 1].into())
-        .and(tap.set_nonblocking(true))
-        .unwrap();
+    let tap = multicast_tap(&config);
     let mut members = cluster(&config, 2);
     // Only the replay window stops an unreliable message from being delivered again.
     let unreliable = Message::multicast("once").with_flags(rgroups::Flags::NO_RELIABILITY);
     block_on(members[0].ch.send(unreliable)).unwrap();
     message(&mut members[1]);
-    let (tap, mut buffer) = (UdpSocket::from(tap), vec![0; 70_000]);
-    let recorded: Vec<Vec<u8>> =
-        std::iter::from_fn(|| tap.recv(&mut buffer).ok().map(|n| buffer[..n].to_vec())).collect();
+    let recorded = received(&tap);
     members.push(join(&config, "later"));
     let attacker = UdpSocket::bind("127.0.0.1:0").unwrap();
     let view = await_view(&mut members[1], |view| view.members().len() == 3);
@@ -373,6 +385,57 @@ fn forged_and_replayed_datagrams_are_counted_and_have_no_effect() {
         );
         assert_eq!(victim.ch.view(), view);
     }
+}
+
+#[test]
+fn forged_datagram_and_replaying_address_are_logged() {
+    const VICTIM: &str = "victim of replays";
+    warnings::start_recording();
+    let config = common::config(Kind::Udp).with_cluster_key(key());
+    let tap = multicast_tap(&config);
+    // The sender is gone before the replays, so that nothing responds to the victim's challenges.
+    let sender = join(&config, "recorded");
+    let recorded = eventually(|| received(&tap).pop());
+    block_on(sender.ch.close()).unwrap();
+    let victim = join(&config, VICTIM);
+    let (attacker, at) = (UdpSocket::bind("127.0.0.1:0").unwrap(), address(&victim));
+    let source = attacker.local_addr().unwrap().to_string();
+    let send_until_logged = |datagram: &[u8], code| {
+        eventually(|| {
+            attacker.send_to(datagram, at).unwrap();
+            warnings::find(VICTIM, code)
+        })
+    };
+
+    let warning = send_until_logged(&recorded, "RG0534");
+    assert!(warning.contains(&source), "{warning}");
+    assert_eq!(warnings::find(VICTIM, "RG0513"), None, "the replays are authentic");
+
+    let mut forged = recorded;
+    *forged.last_mut().unwrap() ^= 1;
+    let warning = send_until_logged(&forged, "RG0513");
+    assert!(warning.contains(&source), "{warning}");
+}
+
+#[test]
+fn non_member_that_exceeds_the_byte_budget_is_logged() {
+    use rgroups_wire::tcp::Handshake;
+    use rgroups_wire::{Encode as _, Version};
+    use std::io::Write as _;
+
+    const VICTIM: &str = "victim of a large frame";
+    const FRAME_SIZE: u32 = 60_000_000;
+    warnings::start_recording();
+    let member = join(&common::config(Kind::Tcp), VICTIM);
+    let mut stream = std::net::TcpStream::connect(address(&member)).unwrap();
+    let source = stream.local_addr().unwrap();
+    let handshake = Handshake { version: Version::CURRENT, peer: source.into() };
+    stream.write_all(&handshake.to_bytes()).unwrap();
+    stream.write_all(&FRAME_SIZE.to_be_bytes()).unwrap();
+    // The member may close the connection before the write ends.
+    let _ = stream.write_all(&vec![0; FRAME_SIZE as usize - 1]);
+    let warning = eventually(|| warnings::find(VICTIM, "RG0516"));
+    assert!(warning.contains(&source.to_string()), "{warning}");
 }
 
 pub(crate) fn testdata(name: &str) -> String {

@@ -4,8 +4,10 @@
 //! queue of log records, which drops records when it is full.
 
 mod inventory;
+mod java;
 mod membership;
 mod messaging;
+mod network;
 mod store;
 
 use rgroups::testing::{Host, TestNet};
@@ -18,7 +20,10 @@ use std::time::Duration;
 use tracing::field::{Field, Visit};
 use tracing::span;
 
-/// A warning or an error in the log.
+/// The code of the notice that a member has founded a group, which is not a warning.
+const FOUNDED: &str = "RG0302";
+
+/// A warning, an error or the [`FOUNDED`] notice in the log.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Record {
     code: String,
@@ -43,9 +48,9 @@ struct Recorder(mpsc::Sender<Record>);
 
 impl tracing::Subscriber for Recorder {
     fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        metadata.is_event()
-            && metadata.target().starts_with("rgroups")
-            && *metadata.level() <= tracing::Level::WARN
+        let target = metadata.target();
+        let is_warning = target.starts_with("rgroups") && *metadata.level() <= tracing::Level::WARN;
+        metadata.is_event() && (is_warning || target == "rgroups::founded")
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
@@ -65,7 +70,7 @@ impl tracing::Subscriber for Recorder {
 }
 
 /// Runs `scenario` on a new network, and returns all that its members have logged.
-fn warnings(scenario: impl AsyncFnOnce(TestNet)) -> BTreeSet<Record> {
+fn records(scenario: impl AsyncFnOnce(TestNet)) -> BTreeSet<Record> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let (sender, receiver) = mpsc::channel();
@@ -84,6 +89,13 @@ fn warnings(scenario: impl AsyncFnOnce(TestNet)) -> BTreeSet<Record> {
     }
 }
 
+/// Like [`records`], without the [`FOUNDED`] notices.
+fn warnings(scenario: impl AsyncFnOnce(TestNet)) -> BTreeSet<Record> {
+    let mut logged = records(scenario);
+    logged.retain(|record| record.code != FOUNDED);
+    logged
+}
+
 /// Runs `scenario` with its fault, which must cause all of `codes`, and without it, which must cause
 /// no warning at all.
 #[track_caller]
@@ -94,6 +106,19 @@ fn contrast(codes: &[&str], scenario: impl AsyncFn(TestNet, bool)) {
     }
     let healthy = warnings(async |net| scenario(net, false).await);
     assert!(healthy.is_empty(), "without the fault: {healthy:#?}");
+}
+
+/// Like [`contrast`], for a scenario that causes other warnings even without its fault.
+#[track_caller]
+fn contrast_among_others(code: &str, scenario: impl AsyncFn(TestNet, bool)) {
+    for is_faulty in [true, false] {
+        let logged = warnings(async |net| scenario(net, is_faulty).await);
+        assert_eq!(has_code(&logged, code), is_faulty, "{code} in {logged:#?}");
+    }
+}
+
+fn has_code(logged: &BTreeSet<Record>, code: &str) -> bool {
+    logged.iter().any(|record| record.code == code)
 }
 
 const fn secs(n: u64) -> Duration {

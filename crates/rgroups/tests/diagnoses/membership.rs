@@ -1,8 +1,9 @@
 //! Warnings about joins, leaves and failures.
 
-use crate::{contrast, join, secs, start, wait, warnings};
+use crate::{FOUNDED, contrast, contrast_among_others, join, records, secs, start, wait, warnings};
 use rgroups::testing::Host;
-use rgroups::{Config, Message};
+use rgroups::{Config, Event, Message};
+use std::time::Duration;
 
 #[test]
 fn rollout_with_short_commands_causes_no_warning() {
@@ -115,6 +116,75 @@ fn view_is_logged_only_if_a_member_lacks_view_synchrony() {
         let config = |is_on: bool| Config::udp().set("GMS", "view_synchrony", &is_on.to_string());
         let _a = join(net.host("A").builder_with(config(true).unwrap())).await;
         let _b = join(net.host("B").builder_with(config(!is_mixed).unwrap())).await;
+        wait(10).await;
+    });
+}
+
+#[test]
+fn second_member_founds_a_group_only_if_it_finds_none() {
+    for is_cut_off in [true, false] {
+        let logged = records(async |net| {
+            let [first, second] = net.hosts(["A", "B"]);
+            if is_cut_off {
+                net.partition([&first], [&second]);
+            }
+            let _a = join(first.builder()).await;
+            let _b = join(second.builder()).await;
+        });
+        let founders = logged.iter().filter(|record| record.code == FOUNDED).count();
+        assert_eq!(founders, if is_cut_off { 2 } else { 1 }, "{logged:#?}");
+    }
+}
+
+#[test]
+fn background_hook_is_logged_only_if_it_fails() {
+    contrast(&["RG0321"], async |net, fails| {
+        let hook = move |_| async move { if fails { Err("no licence".into()) } else { Ok(()) } };
+        let builder = net.host("A").builder().on_join(hook);
+        let (mut pump, _events) = builder.connect_pumped("test").unwrap();
+        for _ in 0..1_000 {
+            let _ = pump.step();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(pump.channel().is_some_and(|channel| channel.is_open()), !fails);
+    });
+}
+
+#[test]
+fn last_messages_are_logged_only_if_a_survivor_does_not_respond() {
+    contrast_among_others("RG0415", async |net, is_paused| {
+        let hosts = net.hosts(["A", "B", "C"]);
+        let a = join(hosts[0].builder()).await;
+        let (_b, mut events) = hosts[1].builder().connect("test").await.unwrap();
+        let _c = join(hosts[2].builder()).await;
+        // The pause then begins before the request of B reaches C.
+        net.set_latency(Duration::from_millis(5), Duration::ZERO);
+        a.send(Message::multicast("last")).await.unwrap();
+        wait(1).await;
+        hosts[0].crash();
+        while !matches!(events.next().await.unwrap(), Event::Suspected { .. }) {}
+        if is_paused {
+            hosts[2].pause(secs(5));
+        }
+        wait(60).await;
+    });
+}
+
+#[test]
+fn joiner_is_logged_only_if_auth_rejects_it() {
+    contrast(&["RG0515"], async |net, is_unknown| {
+        let mut config = Config::udp().insert_above("STABLE", "AUTH").unwrap();
+        for (attribute, value) in [
+            ("auth_class", "org.jgroups.auth.RegexMembership"),
+            ("auth_token.match_string", "A|B"),
+            ("auth_token.match_logical_name", "true"),
+        ] {
+            config = config.set("AUTH", attribute, value).unwrap();
+        }
+        let _a = join(net.host("A").builder_with(config.clone())).await;
+        let joiner = net.host(if is_unknown { "X" } else { "B" });
+        let joined = joiner.builder_with(config).join("test").await;
+        assert_eq!(joined.is_err(), is_unknown);
         wait(10).await;
     });
 }

@@ -1,14 +1,18 @@
 //! Warnings about flow control, topics and RPC.
 
-use crate::{contrast, join, secs, start, wait, warnings};
+use crate::{contrast, contrast_among_others, join, secs, start, wait, warnings};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallOptions, Method, Wait};
 use rgroups::testing::Host;
 use rgroups::topic::{Overflow, Subscription};
-use rgroups::{Channel, Config, Message};
+use rgroups::{Channel, Config, Event, Events, Message};
+use std::time::Duration;
 
 const JOB: Method<(), ()> = Method::new("job");
 const FLOOD_MESSAGES: usize = 300;
+/// The bytes that fill the payloads of [`reply`].
+const REQUEST: u8 = 0;
+const REPLY: u8 = 1;
 
 /// Publishes more than the credit of any preset, in the background.
 fn flood(publisher: &Channel) {
@@ -142,5 +146,85 @@ fn exclusion_is_logged_only_if_the_application_does_not_read() {
             read_flood(&mut subscription).await;
         }
         wait(90).await;
+    });
+}
+
+#[test]
+fn eviction_of_unstable_messages_is_logged_only_if_a_member_lags() {
+    contrast(&["RG0416"], async |net, lags| {
+        // Only the retention limit is below the 4 MB that are sent.
+        let mut config = Config::udp();
+        for (protocol, attribute, value) in [
+            ("STABLE", "max_bytes", "100K"),
+            ("NAKACK2", "retain_limit", "1M"),
+            ("NAKACK2", "own_limit", "10M"),
+            ("MFC", "max_credits", "10M"),
+        ] {
+            config = config.set(protocol, attribute, value).unwrap();
+        }
+        let (hosts, [a, _b, _c]) = start(&net, |host| host.builder_with(config.clone())).await;
+        if lags {
+            hosts[2].pause(secs(3));
+        }
+        for _ in 0..80 {
+            a.send(Message::multicast(vec![0; 50_000])).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+        wait(10).await;
+    });
+}
+
+#[test]
+fn compressed_message_is_logged_only_above_the_size_limit() {
+    contrast(&["RG0445"], async |net, exceeds| {
+        let config = Config::udp().on_top("COMPRESS").unwrap();
+        let limited = config.clone().set("COMPRESS", "max_decompressed_size", "10000").unwrap();
+        let a = join(net.host("A").builder_with(config)).await;
+        let (b, _events) = net.host("B").builder_with(limited).connect("test").await.unwrap();
+        let size = if exceeds { 10_001 } else { 10_000 };
+        a.send(Message::unicast(b.address(), vec![0; size])).await.unwrap();
+        wait(10).await;
+    });
+}
+
+/// Sends `replies` messages for each request from the receive loop, until a send fails.
+async fn reply(channel: Channel, mut events: Events, replies: usize) {
+    while let Some(event) = events.next().await {
+        let Event::Message(request) = event else { continue };
+        if request.bytes().is_none_or(|bytes| bytes[0] != REQUEST) {
+            continue;
+        }
+        let source = request.source().expect("a received message");
+        for _ in 0..replies {
+            if channel.send(Message::unicast(source, vec![REPLY; 7_000])).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[test]
+fn receive_loops_are_logged_only_if_their_replies_exhaust_the_reserve() {
+    contrast_among_others("RG0446", async |net, exhausts| {
+        let (requests, replies) = if exhausts { (1, 1_000) } else { (1_000, 1) };
+        let config = Config::udp().set("UFC", "max_credits", "100K").unwrap();
+        let config = config.set("MFC", "max_credits", "100K").unwrap();
+        let mut channels = Vec::new();
+        for host in net.hosts(["A", "B"]) {
+            let (channel, events) =
+                host.builder_with(config.clone()).connect("test").await.unwrap();
+            tokio::spawn(reply(channel.clone(), events, replies));
+            channels.push(channel);
+        }
+        wait(5).await;
+        // Both members send before a request arrives.
+        net.set_latency(Duration::from_millis(5), Duration::ZERO);
+        let request = async |from: &Channel, to: &Channel| {
+            for _ in 0..requests {
+                from.send(Message::unicast(to.address(), vec![REQUEST; 7_000])).await.unwrap();
+            }
+        };
+        tokio::join!(request(&channels[0], &channels[1]), request(&channels[1], &channels[0]));
+        wait(30).await;
     });
 }

@@ -1,8 +1,11 @@
 //! Warnings of the store and its services.
 
-use crate::{contrast, join, secs, start, wait, warnings};
+use crate::{contrast, contrast_among_others, join, secs, start, wait, warnings};
 use rgroups::ChannelBuilder;
+use rgroups::shards::Shards;
 use rgroups::testing::Host;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 fn replica(host: &Host) -> ChannelBuilder {
@@ -106,4 +109,42 @@ fn reopened_disk_is_logged_as_corrupt_only_if_it_is_damaged() {
         });
         assert_eq!(logged.iter().any(|record| record.code == "RG0960"), is_damaged, "{logged:#?}");
     }
+}
+
+#[test]
+fn held_entry_is_logged_only_if_it_cannot_be_restored() {
+    contrast_among_others("RG0971", async |net, is_fenced| {
+        let (hosts, [a, _b, c]) = start(&net, replica).await;
+        let lock = c.lock("job").lock().await.unwrap();
+        let mut map = c.map::<u32, u32>("online");
+        if is_fenced {
+            map = map.fenced(lock.token());
+        }
+        let _entry = map.hold(1, 7).await.unwrap();
+        // The lock and the entry expire with the session of C.
+        net.partition(&hosts[..2], &hosts[2..]);
+        wait(30).await;
+        net.heal();
+        wait(90).await;
+        let restored = a.map::<u32, u32>("online").get(&1).await.unwrap();
+        assert_eq!(restored.is_some(), !is_fenced);
+    });
+}
+
+#[test]
+fn failing_save_is_logged_but_not_one_that_succeeds_when_repeated() {
+    contrast(&["RG0982"], async |net, keeps_failing| {
+        let attempts = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&attempts);
+        let save = move |_, _| {
+            let is_first = counter.fetch_add(1, Ordering::Relaxed) == 0;
+            let fails = is_first || keeps_failing;
+            std::future::ready(if fails { Err("the database is down".into()) } else { Ok(()) })
+        };
+        let host = Shards::<u32>::new("counters", 1).host(async |_| Ok(()), save);
+        let a = join(host.add_to(net.host("A").builder().voters(1))).await;
+        wait(60).await;
+        assert_eq!(a.shutdown(secs(30)).await.is_err(), keeps_failing);
+        assert!(attempts.load(Ordering::Relaxed) > 1);
+    });
 }

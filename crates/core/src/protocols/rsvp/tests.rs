@@ -434,6 +434,26 @@ fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
     assert_eq!(c.outcome(0, op).map(|o| &o.missing[..]), Some(&[c.id(1)][..]));
 }
 
+#[test]
+fn missing_rsvp_is_suspected_only_of_a_jgroups_member() {
+    for (receiver, expected) in [(id(2), &[id(2)][..]), (rgroups_uuid(2), &[])] {
+        let ids = [rgroups_uuid(1), receiver].into();
+        let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+        // The receiver acknowledges neither send.
+        for _ in 0..2 {
+            send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+        }
+        c.members[0].run(SECOND);
+        let mut suspected = Vec::new();
+        for event in c.members[0].app_events() {
+            if let crate::AppEvent::MayHaveNoRsvp { member } = event {
+                suspected.push(member);
+            }
+        }
+        assert_eq!(suspected, expected);
+    }
+}
+
 /// Sends to the JGroups member `to` until the next 16-bit id equals the latest one.
 fn wrap_short_ids(c: &mut Cluster, to: Uuid) {
     for _ in 1..u16::MAX {

@@ -188,6 +188,7 @@ fn leader_or_follower_that_differs_is_named_and_stays_out() {
             sleep(INTERVAL + 2 * PATIENCE).await;
             for voter in &voters {
                 assert_eq!(voter.status().corrupt_replicas, [victim.host.name.as_str()]);
+                assert_eq!(voter.count_notices(|notice| matches!(notice, Notice::Disputed(_))), 0);
                 voter.assert_reads_right_value().await;
             }
             assert_eq!(victim.status().role, Role::Failed);
