@@ -397,7 +397,7 @@ pub enum AppEvent {
         /// A human-readable reason.
         why: Arc<str>,
     },
-    /// A synchronous send is about to wait for a JGroups member that has never acknowledged one and
+    /// A synchronous send is overdue, and waits for a JGroups member that has never acknowledged one and
     /// may not run RSVP. Emitted once.
     MayHaveNoRsvp {
         /// The member.

@@ -1,6 +1,7 @@
 //! Checks `docs/internals/diagnoses.md` against the table of codes and the sources.
 
 use rgroups::codes::ALL;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -34,8 +35,9 @@ fn every_code_is_listed_once() {
 #[test]
 fn every_logged_code_has_a_row() {
     let (page, sources) = (page(), sources(&Path::new(ROOT).join("crates")));
-    let logged =
-        ALL.iter().map(|c| c.code).filter(|code| sources.contains(&format!("code = \"{code}\"")));
+    let after_field = sources.split("code = \"").skip(1);
+    let quoted: BTreeSet<&str> = after_field.filter_map(|rest| rest.split('"').next()).collect();
+    let logged = ALL.iter().map(|c| c.code).filter(|code| quoted.contains(code));
     let missing: Vec<&str> =
         logged.filter(|code| !page.contains(&format!("\n| {code} |"))).collect();
     assert!(missing.is_empty(), "{missing:?}");
@@ -46,7 +48,8 @@ fn every_listed_test_exists() {
     let (page, sources) = (page(), sources(&Path::new(ROOT).join("crates")));
     let rows = page.lines().filter(|line| line.starts_with('|'));
     let names = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
-    let missing: Vec<&str> =
-        names.filter(|name| !sources.contains(&format!("fn {name}()"))).collect();
+    let defined: BTreeSet<&str> =
+        sources.split("fn ").filter_map(|rest| rest.split('(').next()).collect();
+    let missing: Vec<&str> = names.filter(|name| !defined.contains(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

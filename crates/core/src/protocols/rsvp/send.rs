@@ -16,8 +16,8 @@ use crate::wire::envelope::{AckRequest, Extension};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
-    AckEvent, AppEvent, Cx, Dir, Flow, Mark, Message, OpId, Query, SendRefusal, SendToken,
-    SyncLevel, Time, TimerKey, Uuid,
+    AckEvent, Cx, Dir, Flow, Mark, Message, OpId, Query, SendRefusal, SendToken, SyncLevel, Time,
+    TimerKey, Uuid,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -150,21 +150,13 @@ impl Rsvp {
         Flow::Stop
     }
 
-    /// Returns the id for JGroups' RSVP header, if `msg` needs one. Emits `MayHaveNoRsvp` before
-    /// the first wait for a member that may never respond.
-    fn short_id_for(&mut self, msg: &Message, to: &[Uuid], cx: &mut Cx<'_>) -> Option<ShortId> {
+    /// Returns the id for JGroups' RSVP header, if `msg` needs one.
+    fn short_id_for(&mut self, msg: &Message, to: &[Uuid], cx: &Cx<'_>) -> Option<ShortId> {
         if msg.headers.get(ProtId::GMS).is_some() {
             return Some(RECEIPT);
         }
         if to.iter().all(|m| uses_envelope(*m, cx)) {
             return None;
-        }
-        for &member in to {
-            if !self.warned && !capabilities::is_rgroups(member) && !self.jgroups.runs_rsvp(member)
-            {
-                self.warned = true;
-                cx.notify_app(AppEvent::MayHaveNoRsvp { member });
-            }
         }
         Some(self.jgroups.next_id())
     }

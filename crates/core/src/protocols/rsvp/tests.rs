@@ -444,6 +444,9 @@ fn missing_rsvp_is_suspected_only_of_a_jgroups_member() {
             send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
         }
         c.members[0].run(SECOND);
+        let is_suspicion = |e: &crate::AppEvent| matches!(e, crate::AppEvent::MayHaveNoRsvp { .. });
+        assert!(!c.members[0].app_events().iter().any(is_suspicion), "the response is not overdue");
+        c.members[0].run(SECOND * 2);
         let mut suspected = Vec::new();
         for event in c.members[0].app_events() {
             if let crate::AppEvent::MayHaveNoRsvp { member } = event {

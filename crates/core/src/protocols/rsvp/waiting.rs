@@ -10,8 +10,8 @@ use crate::types::capabilities;
 use crate::types::incident::{Cause, Incident, Incidents, Scope};
 use crate::wire::envelope::{AckEntry, AckList, AckResult};
 use crate::{
-    AckEvent, Cx, Dir, FlowEvent, Mark, OpId, SendRefusal, SendToken, SyncLevel, Time, TimerKey,
-    Trace, Uuid, ViewChange, Withdrawal,
+    AckEvent, AppEvent, Cx, Dir, FlowEvent, Mark, OpId, SendRefusal, SendToken, SyncLevel, Time,
+    TimerKey, Trace, Uuid, ViewChange, Withdrawal,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -312,6 +312,19 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
+    /// Emits `MayHaveNoRsvp` if the overdue send `id` waits for a JGroups member that has never responded.
+    fn report_missing_rsvp(&mut self, id: u64, cx: &mut Cx<'_>) {
+        if self.warned || !self.with_short_id.contains(&id) {
+            return;
+        }
+        let Some(sync) = self.syncs.get(&id).filter(|sync| !sync.is_queued()) else { return };
+        let is_suspect = |m: &Uuid| !capabilities::is_rgroups(*m) && !self.jgroups.runs_rsvp(*m);
+        if let Some(member) = sync.addressees.silent().find(is_suspect) {
+            self.warned = true;
+            cx.notify_app(AppEvent::MayHaveNoRsvp { member });
+        }
+    }
+
     /// Retransmits overdue messages to their silent addressees, and probes them.
     pub(super) fn repeat(&mut self, cx: &mut Cx<'_>) {
         let interval = self.config.resend_interval;
@@ -335,6 +348,7 @@ impl Rsvp {
                 overdue.extend(to.iter().copied());
                 self.counters.repeats += to.len() as u64;
                 cx.raise(Dir::Down, AckEvent::RepeatSync { id, to });
+                self.report_missing_rsvp(id, cx);
             }
         }
         if !overdue.is_empty() {
@@ -373,6 +387,9 @@ impl Rsvp {
 
     /// Ends the wait, and gives the caller the outcome.
     pub(super) fn finish(&mut self, id: u64, mut end: SyncEnd, cx: &mut Cx<'_>) {
+        if end == SyncEnd::TimedOut {
+            self.report_missing_rsvp(id, cx);
+        }
         let Some(mut sync) = self.remove(id, cx) else { return };
         if sync.phase == Phase::Detached {
             return;
