@@ -360,15 +360,15 @@ impl StackPlan {
         let top = ProtocolConfig::custom(observer::SERVICE.0, Observer::default);
         let plan = Self::new(kept.chain([top]));
         match self.transport() {
-            Some(t @ TransportConfig::Tcp(tcp))
+            Some(TransportConfig::Tcp(tcp))
                 if self.config::<MpingConfig>().is_some()
                     && tcp.bind_port != 0
                     && tcp.port_range >= MIN_SHARED_PORT_RANGE =>
             {
                 let skipped = tcp.port_range / 2;
-                plan.with(t.name(), "bind_port", &tcp.bind_port.saturating_add(skipped).to_string())
-                    .with(t.name(), "port_range", &(tcp.port_range - skipped).to_string())
-                    .with(t.name(), "external_port", "0")
+                plan.with("TCP", "bind_port", &tcp.bind_port.saturating_add(skipped).to_string())
+                    .with("TCP", "port_range", &(tcp.port_range - skipped).to_string())
+                    .with("TCP", "external_port", "0")
             }
             Some(t @ (TransportConfig::Udp(_) | TransportConfig::Tcp(_))) => {
                 plan.with(t.name(), "bind_port", "0").with(t.name(), "external_port", "0")

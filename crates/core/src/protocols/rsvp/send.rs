@@ -117,6 +117,7 @@ impl Rsvp {
             level,
             until,
             repeat_at,
+            relies_on_rsvp: short_id.is_some_and(|id| id != RECEIPT),
             carrier,
             route,
             position: self.ledger.tick(),

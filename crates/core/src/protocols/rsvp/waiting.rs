@@ -29,6 +29,8 @@ pub(super) struct PendingSync {
     pub(super) until: Option<Time>,
     /// When the silent addressees are next reminded.
     pub(super) repeat_at: Time,
+    /// Whether only the RSVP protocol of a JGroups addressee responds to the message.
+    pub(super) relies_on_rsvp: bool,
     pub(super) carrier: Carrier,
     /// The hash of the route.
     pub(super) route: u64,
@@ -314,10 +316,10 @@ impl Rsvp {
 
     /// Emits `MayHaveNoRsvp` if the overdue send `id` waits for a JGroups member that has never responded.
     fn report_missing_rsvp(&mut self, id: u64, cx: &mut Cx<'_>) {
-        if self.warned || !self.with_short_id.contains(&id) {
+        let Some(sync) = self.syncs.get(&id) else { return };
+        if self.warned || !sync.relies_on_rsvp || sync.is_queued() {
             return;
         }
-        let Some(sync) = self.syncs.get(&id).filter(|sync| !sync.is_queued()) else { return };
         let is_suspect = |m: &Uuid| !capabilities::is_rgroups(*m) && !self.jgroups.runs_rsvp(*m);
         if let Some(member) = sync.addressees.silent().find(is_suspect) {
             self.warned = true;
