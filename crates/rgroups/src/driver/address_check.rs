@@ -9,7 +9,7 @@ use crate::log::log;
 use crate::net::bind::BindChoice;
 use rgroups_core::{Group, Time};
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 /// The interval between checks. A fault must show in two of them, so that the renewal of a lease or the
@@ -23,6 +23,8 @@ pub(crate) struct AddressCheck {
     choice: BindChoice,
     /// The bound address, with port 0.
     local: SocketAddr,
+    /// The index of the interface on which the member has joined multicast groups, if any.
+    multicast_interface: Option<u32>,
     due: Time,
     state: State,
 }
@@ -39,7 +41,10 @@ impl AddressCheck {
     /// `choice` is the result of `config` by which the member is bound to `local`.
     pub(crate) fn new(config: Config, choice: BindChoice, mut local: SocketAddr) -> Self {
         local.set_port(0);
-        Self { config, choice, local, due: Time::ZERO + INTERVAL, state: State::Usable }
+        let uses_multicast = config.protocols().iter().any(|p| matches!(*p, "PING" | "MPING"));
+        let multicast_interface = if uses_multicast { interface_index(local.ip()) } else { None };
+        let due = Time::ZERO + INTERVAL;
+        Self { config, choice, local, multicast_interface, due, state: State::Usable }
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -82,6 +87,11 @@ impl AddressCheck {
         if UdpSocket::bind(self.local).is_err_and(|e| e.kind() == ErrorKind::AddrNotAvailable) {
             return Some("the host no longer has that address".to_owned());
         }
+        if let Some(joined) = self.multicast_interface
+            && interface_index(self.local.ip()).is_some_and(|index| index != joined)
+        {
+            return Some("its interface was replaced, so it receives no IP multicast".to_owned());
+        }
         // An address works if another member has reached it.
         let is_listed = listed.iter().any(|at| at.ip() == group.physical.ip());
         if group.members().len() > 1 || is_listed {
@@ -90,4 +100,10 @@ impl AddressCheck {
         let better = self.config.better_bind_choice(&self.choice, listed)?;
         Some(format!("the right address is now {better}"))
     }
+}
+
+/// Returns the lowest index of the interfaces that have the address `ip`.
+fn interface_index(ip: IpAddr) -> Option<u32> {
+    let interfaces = if_addrs::get_if_addrs().ok()?;
+    interfaces.iter().filter(|interface| interface.ip() == ip).filter_map(|i| i.index).min()
 }

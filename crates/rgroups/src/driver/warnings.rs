@@ -180,6 +180,8 @@ impl Warnings {
 fn grace_period(cause: &Cause) -> Duration {
     match cause {
         Cause::NonMember(_) | Cause::UnknownAddress(_) => GRACE_PERIOD,
+        // Many members that start at once exceed the share until their handshakes complete.
+        Cause::Rejected(Rejection::Throttled) => GRACE_PERIOD,
         Cause::Version(_) | Cause::Cluster(_) | Cause::Undecodable => Duration::ZERO,
         Cause::AbsentProtocol(_) | Cause::IncompatibleGroup(_) => Duration::ZERO,
         Cause::Rejected(_) => Duration::ZERO,
@@ -329,6 +331,19 @@ mod tests {
         let lasting = logged(&mut c, 7, &non_member(7));
         assert_eq!((lasting.len(), lasting[0].code), (1, "RG0420"));
         assert!(lasting[0].text.contains("a message from B"), "{lasting:?}");
+    }
+
+    #[test]
+    fn postponed_connections_warn_only_if_persistent() {
+        let postponed = |times| ForeignTrafficLog {
+            rejected: [(Rejection::Throttled, (String::new(), traffic(times)))].into(),
+            ..ForeignTrafficLog::default()
+        };
+        let mut c = Warnings::default();
+        assert_eq!(logged(&mut c, 1, &postponed(30)), []);
+        assert_eq!(logged(&mut c, 7, &postponed(30)), []);
+        let lasting = logged(&mut c, 8, &postponed(60));
+        assert_eq!((lasting.len(), lasting[0].code), (1, "RG0533"));
     }
 
     #[test]

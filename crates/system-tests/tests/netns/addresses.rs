@@ -6,6 +6,7 @@ use std::time::Duration;
 
 crate::tests![
     node_exits_when_its_address_is_gone,
+    node_exits_when_its_interface_is_replaced,
     node_exits_when_discovery_lists_another_address_of_its_host,
     joiner_waits_while_its_host_refuses_all_connections,
     observer_needs_only_the_ports_of_members,
@@ -37,6 +38,17 @@ fn node_exits_when_its_address_is_gone() {
     world.ip(1, "addr del 10.77.0.1/24 dev eth0");
     world.ip(1, "addr add 10.77.0.31/24 dev eth0");
     assert_exits_for_its_address(node, "no longer has that address");
+}
+
+/// The address remains, but the memberships of multicast groups end with the interface.
+fn node_exits_when_its_interface_is_replaced() {
+    let world = Testbed::new("tcp");
+    let node = start_node(&world, 1, &[]);
+    world.ip(1, "link del eth0");
+    world.ip(1, "link add eth0 up type veth peer name far");
+    world.ip(1, "link set far up");
+    world.ip(1, "addr add 10.77.0.1/24 dev eth0");
+    assert_exits_for_its_address(node, "its interface was replaced");
 }
 
 fn node_exits_when_discovery_lists_another_address_of_its_host() {
