@@ -18,12 +18,12 @@ fn wrong_usage_exits_with_2() {
 
 #[test]
 fn unknown_attribute_exits_with_3_and_suggests_a_name() {
-    let ended = RGROUPS.run(&["--json", "chat", "demo", "-D", "UDP.mcast_prot=1"]);
+    let ended = RGROUPS.run(&["--json", "chat", "demo", "-D", "MPING.mcast_prot=1"]);
     assert_eq!(ended.code, Some(3));
     assert!(ended.stderr.contains("did you mean \"mcast_port\"?"), "{}", ended.stderr);
     let error = &ended.objects()[0]["error"];
     assert!(error["code"].as_str().is_some_and(|c| c.starts_with("RG")), "{error}");
-    assert_eq!(RGROUPS.run(&["chat", "demo", "-D", "UDP.mcast_port=high"]).code, Some(3));
+    assert_eq!(RGROUPS.run(&["chat", "demo", "-D", "MPING.mcast_port=high"]).code, Some(3));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn failed_operation_exits_with_1_and_gives_a_hint() {
 
 #[test]
 fn non_local_bind_address_exits_with_4() {
-    let args = ["chat", "demo", "-DUDP.bind_addr=203.0.113.7", "--join-timeout", "2s"];
+    let args = ["chat", "demo", "-DTCP.bind_addr=203.0.113.7", "--join-timeout", "2s"];
     let ended = RGROUPS.run(&args);
     assert_eq!(ended.code, Some(4), "{}", ended.stderr);
 }

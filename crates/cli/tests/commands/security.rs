@@ -160,7 +160,7 @@ fn other_bind_address_needs_a_key_or_consent() {
         (&["--key-file", &key], "", "RG0201"),
     ] {
         // No host has this address, so a member that may use it fails to bind.
-        let args = [&["recv", "demo", "-DUDP.bind_addr=203.0.113.9"], options].concat();
+        let args = [&["recv", "demo", "-DTCP.bind_addr=203.0.113.9"], options].concat();
         let ended = RGROUPS.start_with_env(&args, &[("RGROUPS_INSECURE", insecure)]).wait(TIMEOUT);
         assert!(ended.stderr.contains(expected), "{options:?} {insecure}: {ended:?}");
     }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 fn chat(mcast_port: &str) -> Child {
     let mut child = Command::new(RGROUPS.path)
         .args(["chat", "alone", "-n", "A", "-D", "UDP.bind_addr=127.0.0.1", "-D", mcast_port])
+        .args(["--transport", "udp"])
         .args(["-D", "GMS.join_timeout=100ms", "-D", "PING.join_wait=100ms"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
