@@ -73,11 +73,14 @@ fn check_recovery(packet: &Bytes) {
         Decoder::named("Order", |r| crate::Object::decode_gen(r).map(drop)),
         Decoder::message_type(40, |r| r.counted("payload").map(drop)),
     ];
-    let ordinary = Frame::decode(packet.clone());
+    // Recovery relies on the end of the packet, so a packet with a foreign class is never padded.
+    let is_padded =
+        packet.ends_with(&[0]) && Frame::decode(packet.slice(..packet.len() - 1)).is_ok();
+    let ordinary = Frame::decode(packet.clone()).ok().filter(|_| !is_padded);
     for decoders in [&[], DECODERS] {
         let recovered = Frame::recover(packet.clone(), decoders, &mut Default::default())
             .map(|recovered| recovered.frame);
-        if let Ok(ordinary) = &ordinary {
+        if let Some(ordinary) = &ordinary {
             let bodies = recovered.iter().flat_map(Frame::messages).map(|m| &m.body);
             assert!(bodies.eq(ordinary.messages().iter().map(|m| &m.body)), "recovery disagrees");
         }

@@ -146,7 +146,10 @@ fn truncated_or_extended_run_is_rejected() {
         assert_eq!(RunStart::decode(Context::default(), &bytes.slice(..n)), None, "cut at {n}");
     }
     let mut longer = bytes.to_vec();
-    longer.push(0);
+    longer.extend([0, 0]);
+    let padded = RunStart::decode(Context::default(), &longer.clone().into());
+    assert_eq!(padded, Some((start(ProtId::NAKACK2, 300), payloads(4).into())));
+    longer.push(1);
     assert_eq!(RunStart::decode(Context::default(), &longer.into()), None);
 }
 

@@ -58,7 +58,8 @@ fn truncated_test_vectors_fail_to_decode() {
 fn trailing_byte_is_an_error() {
     for v in vectors().into_iter().chain(extension_vectors()) {
         let mut longer = v.bytes.to_vec();
-        longer.push(0);
+        // Zeros after a packet are padding.
+        longer.push(1);
         if NO_LENGTH_PREFIX.contains(&v.name.as_str()) || v.name == "objbuf_bytes_empty" {
             continue;
         }
