@@ -317,16 +317,12 @@ impl Discovery {
     /// Returns the discovery header of `m`, if this layer handles it.
     ///
     /// A JGroups member must use the same protocol, because it would deliver the messages of any other
-    /// to its application. An `id` that the user has chosen separates members, as in JGroups.
+    /// to its application.
     fn header_of<'m>(&self, src: Uuid, m: &'m Message, cx: &Cx<'_>) -> Option<&'m Header> {
         if let Some(own) = m.headers.get(self.id) {
             return Some(own);
         }
-        let (id, header) =
-            m.headers.iter().find(|(_, header)| matches!(header, Header::Ping(_)))?;
-        if id.name().is_none() || self.id.name().is_none() {
-            return None;
-        }
+        let (_, header) = m.headers.iter().find(|(_, header)| matches!(header, Header::Ping(_)))?;
         let is_highest = cx.ask_above(|reply| Query::IsSearching(reply)).is_none();
         (is_highest && is_rgroups(src)).then_some(header)
     }
