@@ -1,13 +1,15 @@
 //! Checks whether the running groups would accept a member with this configuration.
 
+use super::connect::{self, Outcome};
 use super::discovery::ObservedTraffic;
 use super::finding::{Finding, Findings, Kind};
-use super::settings::{Settings, Transport};
-use super::{RESPONSE_TIMEOUT, connect, security};
+use super::settings::Settings;
+use super::{RESPONSE_TIMEOUT, query, security};
 use crate::args::DoctorArgs;
 use crate::output::{escaped, printable};
 use rgroups::security::Rejection;
-use rgroups::{Channel, Config, Diagnose, ObservedView};
+use rgroups::{BindChoice, Channel, Config, Diagnose, ObservedView};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -71,41 +73,77 @@ pub(super) fn observe(
     views
 }
 
-/// Connects to the TCP addresses that members advertise, which may differ from those at which
-/// discovery has found them.
-pub(super) fn check_advertised(
-    settings: &Settings,
+/// The names of members, with the addresses that they advertise.
+type Advertised = BTreeSet<(String, SocketAddr)>;
+
+/// Returns the members of `views`, and those that have answered a plain request.
+pub(super) fn advertised_addresses(
     views: &[ObservedView],
     observed: &ObservedTraffic,
-    local_ip: IpAddr,
-) -> Vec<Finding> {
-    if settings.transport() != Some(Transport::Tcp) {
-        return Vec::new();
+) -> Advertised {
+    let mut members = Advertised::new();
+    for view in views {
+        for &member in view.view().members() {
+            let name = view.name_of(member).unwrap_or("a member");
+            members.extend(view.socket_addr_of(member).map(|at| (name.to_owned(), at)));
+        }
     }
-    let members = views.iter().flat_map(|view| {
-        let describe =
-            |m: &_| Some((view.name_of(*m).unwrap_or("a member"), view.socket_addr_of(*m)?));
-        view.view().members().iter().filter_map(describe)
-    });
-    let respondents = observed.peers.values().filter_map(|p| Some((p.name.as_str(), p.physical?)));
-    let members: BTreeSet<_> = members.chain(respondents).collect();
-    let (names, addresses): (Vec<&str>, Vec<SocketAddr>) = members.into_iter().unzip();
+    for peer in observed.peers.values() {
+        members.extend(peer.physical.map(|at| (peer.name.clone(), at)));
+    }
+    members
+}
+
+/// Repeats the discovery without reporting anything.
+pub(super) fn current_members(
+    config: &Config,
+    settings: &Settings,
+    choice: &BindChoice,
+    a: &DoctorArgs,
+) -> Advertised {
+    let cluster = cluster_or_placeholder(a);
+    let mut observed = ObservedTraffic::default();
+    if !security::is_encrypted(config) {
+        observed = query(config, settings, choice, cluster).unwrap_or_default();
+    }
+    let views = match Channel::builder(config.clone()).name(NAME).observe(cluster) {
+        Ok(mut observer) => rgroups::block_on(observer.views(RESPONSE_TIMEOUT)).unwrap_or_default(),
+        Err(_) => Vec::new(),
+    };
+    advertised_addresses(&views, &observed)
+}
+
+/// Connects to the TCP addresses that members advertise, which may differ from those at which
+/// discovery has found them. An address also stops working when its member leaves, so it is a failure only
+/// if `look_again` still finds that member afterwards.
+pub(super) fn check_advertised(
+    members: Advertised,
+    local_ip: IpAddr,
+    look_again: impl FnOnce() -> Advertised,
+) -> Vec<Finding> {
+    let addresses: Vec<SocketAddr> = members.iter().map(|(_, at)| *at).collect();
+    let outcomes = connect::find_listeners(&addresses, local_ip);
+    let remaining = LazyCell::new(look_again);
     let mut findings = Vec::new();
-    for (name, (at, outcome)) in names.iter().zip(connect::find_listeners(&addresses, local_ip)) {
-        if matches!(outcome, connect::Outcome::Refused | connect::Outcome::Unreachable) {
-            let text = format!(
-                "{} advertises {at}, which accepts no connection from {local_ip}",
-                escaped(name)
-            );
-            let remedy = "unless that member has just stopped, correct its bind_addr or external_addr, or open the port";
+    for (member, (at, outcome)) in members.iter().zip(outcomes) {
+        let (problem, remedy) = match outcome {
+            Outcome::Refused | Outcome::Unreachable => (
+                format!("accepts no connection from {local_ip}"),
+                "unless that member has just crashed, correct its bind_addr or external_addr, or open the port",
+            ),
+            Outcome::Unserved => (
+                format!("accepts connections from {local_ip} but does not serve them"),
+                "unless that member is frozen or has just crashed, a proxy cannot reach it: correct its bind_addr or external_addr",
+            ),
+            _ => continue,
+        };
+        let name = escaped(&member.0);
+        if remaining.contains(member) {
+            let text = format!("{name} advertises {at}, which {problem}");
             findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
-        } else if matches!(outcome, connect::Outcome::Unserved) {
-            let text = format!(
-                "{} advertises {at}, which accepts connections from {local_ip} but does not serve them",
-                escaped(name)
-            );
-            let remedy = "unless that member is frozen or has just stopped, a proxy cannot reach it: correct its bind_addr or external_addr";
-            findings.push(Finding::new(Kind::Fail, "advertise", text).remedy(remedy));
+        } else {
+            let text = format!("{name} at {at} has left during this check");
+            findings.push(Finding::new(Kind::Note, "advertise", text));
         }
     }
     findings
@@ -141,5 +179,25 @@ pub(super) fn check_join(config: &Config, a: &DoctorArgs) -> Finding {
             Finding::new(Kind::Ok, "join", format!("joined {others} member(s), and left again"))
         }
         Err(e) => e.hint().into_iter().fold(fail(format!("{e} ({})", e.code())), Finding::remedy),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{Ipv4Addr, TcpListener};
+
+    #[test]
+    fn proxy_without_its_member_is_a_failure_only_if_the_member_remains() {
+        let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
+        let at = proxy.local_addr().expect("bound");
+        std::thread::spawn(move || proxy.incoming().for_each(drop));
+        let members = Advertised::from([("A".to_owned(), at)]);
+        let kinds = |remaining: Advertised| -> Vec<Kind> {
+            let findings = check_advertised(members.clone(), at.ip(), || remaining);
+            findings.iter().map(|finding| finding.kind).collect()
+        };
+        assert_eq!(kinds(members.clone()), [Kind::Fail]);
+        assert_eq!(kinds(Advertised::new()), [Kind::Note]);
     }
 }

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 /// Exit code when a check failed.
 const CHECK_FAILED: u8 = 6;
-/// How long [`other_version`] waits for responses.
-const VERSION_SEARCH: Duration = Duration::from_millis(1200);
+/// How long [`query`] waits for responses.
+const QUERY_TIME: Duration = Duration::from_millis(1200);
 /// Maximum time to wait for a member's response over TCP.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -79,21 +79,7 @@ pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
         .flatten()
         .filter(|_| !security::is_encrypted(config))?;
     let settings = Settings::of(config);
-    let mut observed = ObservedTraffic::default();
-    if let Some(group) = settings.group(choice.ip) {
-        observed =
-            multicast::listen(&settings, &choice, group, Some(cluster), VERSION_SEARCH).ok()?;
-    } else if let Some(group) = settings.mping_group(choice.ip) {
-        observed =
-            multicast::query_mping(&settings, &choice, group, cluster, VERSION_SEARCH).ok()?;
-    } else if settings.transport() == Some(Transport::Tcp) {
-        let (hosts, _) = provider::addresses(config, Some(cluster));
-        for (_, outcome) in connect::probe(&settings, &hosts, choice.ip, cluster, VERSION_SEARCH) {
-            if let Outcome::Member(traffic) = outcome {
-                observed.join(traffic);
-            }
-        }
-    }
+    let observed = query(config, &settings, &choice, cluster)?;
     let (version, traffic) =
         observed.incompatible_versions.first_key_value().filter(|_| observed.peers.is_empty())?;
     let (version, from) = (Version(*version), traffic.from.first()?);
@@ -102,6 +88,32 @@ pub(crate) fn other_version(config: &Config, cluster: &str) -> Option<String> {
         settings.wire.version,
         version.remedy()
     ))
+}
+
+/// Sends plain discovery requests in all supported versions, and reports no findings. Returns `None` if a
+/// socket cannot be opened.
+fn query(
+    config: &Config,
+    settings: &Settings,
+    choice: &BindChoice,
+    cluster: &str,
+) -> Option<ObservedTraffic> {
+    if let Some(group) = settings.group(choice.ip) {
+        return multicast::listen(settings, choice, group, Some(cluster), QUERY_TIME).ok();
+    }
+    if let Some(group) = settings.mping_group(choice.ip) {
+        return multicast::query_mping(settings, choice, group, cluster, QUERY_TIME).ok();
+    }
+    let mut observed = ObservedTraffic::default();
+    if settings.transport() == Some(Transport::Tcp) {
+        let (hosts, _) = provider::addresses(config, Some(cluster));
+        for (_, outcome) in connect::probe(settings, &hosts, choice.ip, cluster, QUERY_TIME) {
+            if let Outcome::Member(traffic) = outcome {
+                observed.join(traffic);
+            }
+        }
+    }
+    Some(observed)
 }
 
 /// Runs the host, network and discovery checks for transport `t`.
@@ -147,11 +159,8 @@ fn check_network(
     // Plain requests also reveal other versions, clusters and programs, which an observer ignores.
     let observed = match (settings.group(choice.ip), mping_group) {
         _ if is_encrypted => ObservedTraffic::default(),
-        (Some(group), _) if loops_back => {
+        (Some(group), _) | (None, Some(group)) if loops_back => {
             check_multicast_discovery(settings, &choice, group, a, findings)
-        }
-        (None, Some(group)) if loops_back => {
-            check_mping_discovery(settings, &choice, group, a, findings)
         }
         (None, None) if t == Transport::Tcp => {
             check_tcp_discovery(settings, &choice, &listed, &taken, a, findings)
@@ -161,7 +170,11 @@ fn check_network(
     let mut views = Vec::new();
     if is_encrypted || a.cluster.is_some() {
         views = group::observe(config, a, findings);
-        findings.extend(group::check_advertised(settings, &views, &observed, choice.ip));
+        if t == Transport::Tcp {
+            let members = group::advertised_addresses(&views, &observed);
+            let look_again = || group::current_members(config, settings, &choice, a);
+            findings.extend(group::check_advertised(members, choice.ip, look_again));
+        }
     }
     if loops_back {
         let views = if is_only_discovery { &views[..] } else { &[] };
@@ -212,8 +225,9 @@ fn no_view(
                 }
                 Some(Transport::Tcp) => {
                     "multicast lines. Most cloud networks do not forward multicast: use --hosts or \
-                     --discovery there. Members respond by connecting to a TCP port of \
-                     this host, which a firewall may block. Members that use UDP need --transport udp"
+                     --discovery there. A firewall must pass MPING.mcast_port (UDP 7555 by \
+                     default), even between members on one host, and the TCP connections by which \
+                     members respond. Members that use UDP need --transport udp"
                 }
                 None => "discovery lines",
             };
@@ -225,7 +239,8 @@ fn no_view(
     }
 }
 
-/// Listens to the multicast group and sends it discovery requests.
+/// Sends discovery requests to the multicast group of PING or MPING. That of PING also carries all other
+/// traffic, so it is worth listening to without a cluster name.
 fn check_multicast_discovery(
     settings: &Settings,
     choice: &BindChoice,
@@ -233,48 +248,32 @@ fn check_multicast_discovery(
     a: &DoctorArgs,
     findings: &mut Findings,
 ) -> ObservedTraffic {
-    match multicast::listen(settings, choice, group, a.cluster.as_deref(), a.listen) {
-        Ok(observed) => {
-            let listened = format!("listened to {group} for {:?}", a.listen);
-            report_observed(settings, &observed, &listened, a.cluster.as_deref(), findings);
-            if let Some(cluster) = &a.cluster {
-                findings.extend(path_mtu::check(choice, cluster, observed.peers.values()));
-            }
-            observed
+    let cluster = a.cluster.as_deref();
+    let is_udp = settings.group(choice.ip).is_some();
+    let (result, action) = match cluster {
+        _ if is_udp => {
+            (multicast::listen(settings, choice, group, cluster, a.listen), "listened to")
         }
+        Some(cluster) => {
+            (multicast::query_mping(settings, choice, group, cluster, a.listen), "queried")
+        }
+        None => return ObservedTraffic::default(),
+    };
+    let observed = match result {
+        Ok(observed) => observed,
         Err(e) => {
-            findings.add(cannot_listen(group, &e));
-            ObservedTraffic::default()
+            let text = format!("cannot listen to multicast group {group}: {e}");
+            let remedy = "another process has bound the port exclusively: set mcast_port";
+            findings.add(Finding::new(Kind::Fail, "multicast", text).remedy(remedy));
+            return ObservedTraffic::default();
         }
+    };
+    let how = format!("{action} {group} for {:?}", a.listen);
+    report_observed(settings, &observed, &how, cluster, findings);
+    if is_udp && let Some(cluster) = cluster {
+        findings.extend(path_mtu::check(choice, cluster, observed.peers.values()));
     }
-}
-
-/// Sends discovery requests to the multicast group of MPING.
-fn check_mping_discovery(
-    settings: &Settings,
-    choice: &BindChoice,
-    group: SocketAddr,
-    a: &DoctorArgs,
-    findings: &mut Findings,
-) -> ObservedTraffic {
-    let Some(cluster) = a.cluster.as_deref() else { return ObservedTraffic::default() };
-    match multicast::query_mping(settings, choice, group, cluster, a.listen) {
-        Ok(observed) => {
-            let queried = format!("queried {group} for {:?}", a.listen);
-            report_observed(settings, &observed, &queried, Some(cluster), findings);
-            observed
-        }
-        Err(e) => {
-            findings.add(cannot_listen(group, &e));
-            ObservedTraffic::default()
-        }
-    }
-}
-
-fn cannot_listen(group: SocketAddr, error: &std::io::Error) -> Finding {
-    let text = format!("cannot listen to multicast group {group}: {error}");
-    let remedy = "another process has bound the port exclusively: set mcast_port";
-    Finding::new(Kind::Fail, "multicast", text).remedy(remedy)
+    observed
 }
 
 /// Probes the `listed` addresses, and the local addresses found in use (`taken`).

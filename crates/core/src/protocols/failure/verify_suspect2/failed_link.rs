@@ -162,7 +162,7 @@ impl VerifySuspect2 {
 
     /// Handles a new view. A merge ends an exclusion. Any other view may be the first sign of one.
     pub(super) fn update_failed_links(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
-        if view.is_merge() {
+        if !view.reunited.is_empty() {
             for (&peer, link) in &mut self.failed_links {
                 link.stop_staying_out(peer, cx);
             }
