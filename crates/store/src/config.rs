@@ -39,6 +39,8 @@ pub struct ReplicaConfig {
     pub founders: Founders,
     /// Where the copy is kept.
     pub medium: Medium,
+    /// Whether other members use the same directory. The one that holds its lock runs the replica.
+    pub is_shared: bool,
     /// The failure domain.
     pub zone: Option<String>,
     /// The machine, which is the failure domain within a zone. `None` if it is unknown.
@@ -91,6 +93,7 @@ impl Default for ReplicaConfig {
             voters: 3,
             founders: Founders::default(),
             medium: Medium::default(),
+            is_shared: false,
             zone: None,
             host: None,
             quota: 1_000_000_000,
@@ -135,6 +138,10 @@ impl Config {
             return Err(format!("the host id must have 1 to {MAX_LABEL} bytes"));
         }
         Ok(())
+    }
+
+    pub(crate) fn shares_directory(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.is_shared)
     }
 
     /// Returns the interval of the leader's heartbeats.

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::health::DiskMonitor;
 use crate::message::{Life, Message, Response, ToClient};
 use crate::replica::{self, ElectionCallback, ReplicaInput};
+use crate::storage::DirectoryLock;
 use crate::{Notice, Time, ViewMember};
 
 /// The number of inputs after which the other tasks run.
@@ -40,6 +41,7 @@ pub(crate) enum Input {
         releases_locks: bool,
         timeout: Duration,
     },
+    DirectoryLocked(DirectoryLock),
     ReplicaStopped,
     Abort,
     /// Changes the state of this replica alone.
@@ -72,6 +74,8 @@ pub(crate) struct Engine {
     phase: Phase,
     next_tick: Time,
     disk: DiskMonitor,
+    /// Is kept until this member stops, even if its replica fails. Another member would meet the same fault.
+    _directory_lock: Option<DirectoryLock>,
 }
 
 impl Drop for Engine {
@@ -91,6 +95,7 @@ impl Engine {
             phase: Phase::Running,
             next_tick: Time::ZERO,
             disk: DiskMonitor::default(),
+            _directory_lock: None,
         }
     }
 
@@ -154,9 +159,15 @@ impl Engine {
                     deadline: now.saturating_add(timeout),
                 };
                 self.client.close(releases_locks);
-                self.cx.network().announce(now, |presence| presence.life = Life::Leaving);
+                if self.cx.network().peers.awaits_directory() {
+                    // This member has no seat to hand over, and must not take one now.
+                    self.tell_replica(ReplicaInput::Stop);
+                } else {
+                    self.cx.network().announce(now, |presence| presence.life = Life::Leaving);
+                }
             }
             Input::Leave { .. } => {}
+            Input::DirectoryLocked(lock) => self._directory_lock = Some(lock),
             Input::ReplicaStopped if matches!(self.phase, Phase::Stopping(_)) => {
                 self.phase = Phase::Stopped
             }

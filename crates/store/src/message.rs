@@ -126,6 +126,8 @@ pub(crate) enum Life {
     Stopped,
     /// It is leaving, and should not wait any longer for a standby to copy the store.
     Overdue,
+    /// It is only a client, because another member holds the lock of their shared data directory.
+    AwaitingDirectory,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

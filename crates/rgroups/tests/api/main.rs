@@ -46,6 +46,7 @@ mod random_readers;
 mod random_routes;
 mod random_sharing;
 mod random_store;
+mod random_workers;
 mod roles;
 mod routes;
 mod rpc;

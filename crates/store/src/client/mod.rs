@@ -178,7 +178,8 @@ impl Client {
     /// Connects to the current leader of `store`.
     pub(crate) fn follow(&mut self, store: Option<&Identity>, leader: Option<Target>, now: Time) {
         // A client loses nothing by turning from a store that it has never used to an unrelated one.
-        let is_unused = self.session.is_none() && self.cx.config.replica.is_none();
+        let is_unused =
+            self.session.is_none() && !self.cx.network().peers.runs_replica(&self.cx.config);
         if let Some(store) = store
             && self.store.is_none_or(|known| is_unused && !store.continues(known))
         {

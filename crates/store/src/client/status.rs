@@ -136,7 +136,7 @@ impl StatusTracker {
         metrics.verified_index =
             own.and_then(|own| own.copy()).map_or(0, |copy| copy.audit.confirmed);
         status.role = match own.map(|own| &own.holding) {
-            None if cx.config.replica.is_none() => Role::Client,
+            None if !peers.runs_replica(&cx.config) => Role::Client,
             Some(Holding::Failed(_)) => Role::Failed,
             _ if is_voter => Role::Voter,
             _ => Role::Standby,
@@ -174,7 +174,12 @@ impl StatusTracker {
                 Availability::Conflict
             };
         }
-        if peers.has_majority(now) && !peers.has_store_stalled(now) {
+        // A voter with a shared directory returns in another member, which is like a failover.
+        let may_be_takeover =
+            cx.config.shares_directory() && self.connected_at.is_some_and(|at| now < at + grace);
+        let expects_majority = peers.has_majority(now)
+            || may_be_takeover && self.status.availability == Availability::Available;
+        if expects_majority && !peers.has_store_stalled(now) {
             return match self.connected_at {
                 Some(at) if at == now => Availability::Available,
                 Some(at)

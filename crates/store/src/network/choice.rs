@@ -42,6 +42,11 @@ impl Peers {
         matches!(self.tie, Tie::Surveying(_))
     }
 
+    /// Returns whether this member runs a replica, or is about to start one.
+    pub(crate) fn runs_replica(&self, config: &Config) -> bool {
+        config.replica.is_some() && !self.awaits_directory()
+    }
+
     /// Ties this member to `store`, or to none.
     pub(crate) fn adopt(&mut self, store: Option<Identity>) {
         // `choose_store` finds out whether the store is on disk.
@@ -96,7 +101,7 @@ impl Peers {
             }
         }
         // A replica uses a store as soon as it stands by for it.
-        let is_used = best.is_led() || config.replica.is_some();
+        let is_used = best.is_led() || self.runs_replica(config);
         (Some(best.identity.clone()), if is_used { Tie::to(best) } else { Tie::Free })
     }
 

@@ -190,14 +190,14 @@ impl Network {
     pub(crate) fn ping(&mut self, is_searching: bool, now: Time) {
         let mut relays = self.peers.voters(now);
         let mut targets = relays.clone();
-        self.newcomers.retain(|member| self.peers.live(*member, now).is_none());
+        self.newcomers.retain(|member| !self.peers.knows_holding(*member, now));
         for member in self.peers.view.iter().filter(|member| member.is_replica) {
             let address = member.address;
             if !is_searching && !self.newcomers.contains(&address) {
                 continue;
             }
             let is_quiet = self.peers.quiet_for(address, now).is_none_or(|quiet| {
-                quiet > self.silence / 3 || self.peers.live(address, now).is_none()
+                quiet > self.silence / 3 || !self.peers.knows_holding(address, now)
             });
             if is_quiet && address != self.local && !self.peers.has_stopped(address) {
                 targets.push(address);

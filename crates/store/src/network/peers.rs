@@ -167,10 +167,23 @@ impl Peers {
         self.view.iter().any(|other| other.address == member)
     }
 
+    /// Returns whether this member is only a client, because another one uses its data directory.
+    pub(crate) fn awaits_directory(&self) -> bool {
+        self.own().life == Life::AwaitingDirectory
+    }
+
+    /// Returns whether a replica of the view is not silent, and has announced what it holds. One that
+    /// awaits its directory holds nothing.
+    pub(super) fn knows_holding(&self, member: Uuid, now: Time) -> bool {
+        let Some(Peer { presence, .. }) = self.peers.get(&member) else { return false };
+        let has_announced = presence.replica.is_some() || presence.life == Life::AwaitingDirectory;
+        has_announced && !self.is_silent(member, now)
+    }
+
     /// Returns whether this member has joined, and hears all replicas of its view.
     pub(crate) fn hears_view(&self, now: Time) -> bool {
         let mut replicas = self.view.iter().filter(|member| member.is_replica);
-        let is_known = |member| self.live(member, now).is_some() || self.has_stopped(member);
+        let is_known = |member| self.knows_holding(member, now) || self.has_stopped(member);
         !self.view.is_empty() && replicas.all(|member| is_known(member.address))
     }
 

@@ -91,6 +91,8 @@ pub(super) enum Refusal {
     HasMajority,
     #[error("its Raft node has stopped")]
     RaftStopped,
+    #[error("another member uses its data directory")]
+    AwaitsDirectory,
     #[error("its storage has failed")]
     StorageFailed,
     #[error("its disk has stalled")]

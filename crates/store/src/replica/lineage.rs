@@ -80,8 +80,11 @@ impl Replica {
                 Holding::Standby(_) | Holding::Failed(_) => false,
             };
             let name = &live.info.node.name;
-            let is_repeated = matches!(self.config.founders, Founders::Named(_))
-                && founders.iter().any(|founder| founder.info.node.name == *name);
+            let is_named = matches!(self.config.founders, Founders::Named(_));
+            // The member that has just left a shared directory has the id of the one that took it over.
+            let is_repeated = founders.iter().any(|founder| {
+                founder.info.id == live.info.id || is_named && founder.info.node.name == *name
+            });
             if agrees && !live.is_leaving && self.is_founder(name) && !is_repeated {
                 founders.push(live);
             }

@@ -12,6 +12,7 @@ mod machine;
 mod node;
 mod progress;
 mod seats;
+mod shared_directory;
 mod succession;
 mod supervisor;
 #[cfg(test)]
@@ -120,6 +121,8 @@ struct Replica {
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
     unrivalled_at: Time,
+    /// Until this time, a peer with this replica's id may be the previous user of its shared directory.
+    takeover_until: Time,
 }
 
 fn new_id() -> NodeId {
@@ -150,6 +153,7 @@ pub(crate) fn spawn(
         has_only_pin: false,
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
+        takeover_until: Time::ZERO,
     };
     runtime::spawn(async move {
         replica.supervise(inputs).await;
@@ -313,6 +317,9 @@ impl Replica {
             && copy.voters != self.last_voters
         {
             self.last_voters.clone_from(&copy.voters);
+        }
+        if now < self.takeover_until {
+            return Ok(());
         }
         let Some(original) = peers.duplicate(self.meta.id, now) else { return Ok(()) };
         // The failure must not count as one of the other replica.

@@ -2,6 +2,7 @@
 //! the task that runs Raft. Without a data directory they are discarded.
 
 mod database;
+mod directory_lock;
 mod journal;
 mod quarantine;
 mod reopening;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use self::database::Database;
+pub(crate) use self::directory_lock::DirectoryLock;
 pub(crate) use self::quarantine::quarantine;
 pub(crate) use self::reopening::check_space;
 #[cfg(feature = "testing")]

@@ -34,6 +34,30 @@ pub struct SimulatedDisk {
     syncs: Arc<AtomicU64>,
     is_quarantined: Arc<AtomicBool>,
     latency: Arc<Mutex<Latency>>,
+    /// Whether a member holds the [`SimulatedLock`].
+    is_locked: Arc<AtomicBool>,
+}
+
+/// The [`DirectoryLock`](super::DirectoryLock) of a simulated disk.
+#[derive(Debug)]
+pub(crate) struct SimulatedLock {
+    is_locked: Arc<AtomicBool>,
+    is_held: bool,
+}
+
+impl SimulatedLock {
+    pub(super) fn try_acquire(&mut self) -> bool {
+        self.is_held = self.is_held || !self.is_locked.swap(true, Ordering::Relaxed);
+        self.is_held
+    }
+}
+
+impl Drop for SimulatedLock {
+    fn drop(&mut self) {
+        if self.is_held {
+            self.is_locked.store(false, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The faults that make syncs take longer.
@@ -152,6 +176,10 @@ impl std::fmt::Debug for Inode {
 impl SimulatedDisk {
     fn inodes(&self) -> impl Iterator<Item = MutexGuard<'_, Inode>> {
         [lock(&self.database), lock(&self.journal)].into_iter()
+    }
+
+    pub(super) fn directory_lock(&self) -> SimulatedLock {
+        SimulatedLock { is_locked: Arc::clone(&self.is_locked), is_held: false }
     }
 
     /// Completes the syncs that have been requested.

@@ -106,8 +106,27 @@ impl ChannelBuilder {
     ///
     /// A write is then acknowledged once a majority of the voters has synced it, and the store survives
     /// the restart of all members. Each replica needs its own directory, which must never be copied.
+    /// The worker processes of one host use [`Self::shared_data_dir`] instead.
     pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
-        self.with_replica(|replica| replica.medium = Medium::Directory(path.into()))
+        self.with_replica(|replica| {
+            replica.medium = Medium::Directory(path.into());
+            replica.is_shared = false;
+        })
+    }
+
+    /// Like [`Self::data_dir`], for a directory that several members of one host share, such as the
+    /// worker processes of a web server.
+    ///
+    /// The directory is one replica, so [`Self::voters`] counts directories and not members. The member
+    /// that holds the directory's file lock runs the replica, and the others are
+    /// [clients](crate::StoreRole::Client). When that member leaves or its process ends, another one
+    /// takes the replica over within a fifth of the [election timeout](Self::election_timeout).
+    ///
+    /// The directory must be on a local file system. A join fails if its member gets the lock and cannot
+    /// use the directory. A member that finds this out at a takeover logs RG0929, and continues as a
+    /// [failed](crate::StoreRole::Failed) replica.
+    pub fn shared_data_dir(self, path: impl Into<PathBuf>) -> Self {
+        self.data_dir(path).with_replica(|replica| replica.is_shared = true)
     }
 
     /// Pins this member to the store `id` and its successors. Default: the member uses the store that

@@ -13,6 +13,7 @@ mod many_objects;
 mod maps;
 mod recovery;
 mod scaling;
+mod shared_directories;
 mod slowness;
 mod transactions;
 mod upgrades;
