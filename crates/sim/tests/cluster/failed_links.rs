@@ -74,9 +74,27 @@ fn one_end_stays_out_until_the_link_works() {
 
 #[test]
 fn link_that_fails_in_one_direction_keeps_one_end_out() {
+    for (from, to) in [("D", "C"), ("C", "A"), ("B", "A"), ("A", "B"), ("A", "D")] {
+        for mut c in groups() {
+            c.block_link(from, to);
+            let out = settle(&mut c);
+            assert!(out == from || out == to, "{out} stays out for the link from {from} to {to}");
+            c.heal();
+            assert!(c.run_until(15 * SECOND, |c| NAMES.iter().all(|name| size(c, name) == 5)));
+        }
+    }
+}
+
+/// An idle member waits for no acknowledgement, so only the coordinator notices this failure.
+#[test]
+fn idle_member_that_the_coordinator_cannot_hear_stays_out() {
     for mut c in groups() {
-        c.block_link("D", "C");
-        assert!(["C", "D"].contains(&settle(&mut c)));
+        c.block_link("C", "A");
+        c.run_for(90 * SECOND);
+        let views = NAMES.map(|name| c.view(name));
+        assert_eq!(staying_out(&c), ["C"]);
+        assert!(!c.run_until(300 * SECOND, |c| staying_out(c) != ["C"]));
+        assert_eq!(NAMES.map(|name| c.view(name)), views);
     }
 }
 

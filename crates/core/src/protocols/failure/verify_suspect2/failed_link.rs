@@ -131,6 +131,10 @@ impl VerifySuspect2 {
         for (&peer, link) in &self.failed_links {
             cx.learn(peer, None, cx.address_of(peer).or(link.address));
             probe(self.config.id, peer, cx);
+            // If only the direction from the peer has failed, the peer may have noticed nothing.
+            if link.standing == Standing::Unknown && cx.group().members().len() > 1 {
+                report_membership(cx.local(), peer, cx);
+            }
             for &witness in &link.witnesses {
                 // This keeps the address of a non-member from expiring.
                 cx.learn(witness, None, cx.address_of(witness));
