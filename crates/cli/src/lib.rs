@@ -5,8 +5,8 @@
 //! check failed; 130 and 143 stopped by a signal, after leaving gracefully. `lock run` passes on
 //! the exit code of its command and defines some additional codes.
 //!
-//! The library target exists so that `rgroups-dev` can share the options and the output format. It
-//! is not a stable API.
+//! The library target exists so that `rgroups-dev` can share the options and the output format, and so
+//! that the Python package can embed the command. It is not a stable API.
 
 // Without `standard`, the options of the missing commands and their helpers are unused.
 #![cfg_attr(not(feature = "standard"), allow(dead_code, unused_imports))]
@@ -26,6 +26,7 @@ mod host_cluster;
 pub mod join;
 mod json;
 mod key;
+mod launcher;
 #[cfg(feature = "store")]
 mod leader;
 #[cfg(feature = "store")]
@@ -59,14 +60,23 @@ mod web;
 
 use args::{Cli, Command, Global, LogFormat};
 use failure::Failure;
+use std::ffi::OsString;
 use std::process::ExitCode;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 /// Runs the `rgroups` command.
 pub fn main() -> ExitCode {
-    let cli = Cli::from_command_line();
+    let cli = Cli::from_command_line(std::env::args_os());
     execute(&cli.global, default_log(&cli.command), || run(&cli))
+}
+
+/// Runs the `rgroups` command inside another program, and returns its exit code. `launcher` is the
+/// program and the first arguments with which the command can start another copy of itself.
+pub fn main_embedded(launcher: Vec<OsString>, arguments: Vec<OsString>) -> u8 {
+    launcher::set(launcher);
+    let cli = Cli::from_command_line(std::iter::once("rgroups".into()).chain(arguments));
+    exit_code_of(&cli.global, default_log(&cli.command), || run(&cli))
 }
 
 /// Sets up colour and logging, runs `command` and reports its failure, if any. `default_log` is the
@@ -76,14 +86,22 @@ pub fn execute(
     default_log: &str,
     command: impl FnOnce() -> Result<u8, Failure>,
 ) -> ExitCode {
+    ExitCode::from(exit_code_of(global, default_log, command))
+}
+
+fn exit_code_of(
+    global: &Global,
+    default_log: &str,
+    command: impl FnOnce() -> Result<u8, Failure>,
+) -> u8 {
     global.color.apply();
     let default_log = default_log.parse().expect("the default filter is valid");
     start_log(global.log.clone().unwrap_or(default_log), global.log_format);
     match command() {
-        Ok(code) => ExitCode::from(code),
+        Ok(code) => code,
         Err(failure) => {
             failure.report(global.json);
-            ExitCode::from(failure.exit_code())
+            failure.exit_code()
         }
     }
 }

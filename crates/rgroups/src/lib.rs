@@ -100,6 +100,7 @@ mod driver;
 mod log;
 mod net;
 mod panic;
+mod process;
 #[cfg(feature = "unstable")]
 pub mod protocol;
 pub mod security;
@@ -122,8 +123,9 @@ pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
 pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
-pub use driver::task_id::separate_task;
+pub use driver::task_id::{separate_task, with_task_id};
 pub use driver::{Event, Step};
+pub use process::after_fork;
 pub use rgroups_core::Endpoint;
 pub use rgroups_core::types::metadata::MetadataError;
 #[cfg(feature = "store")]

@@ -5,8 +5,9 @@
 //! counted.
 
 use crate::panic::contain;
+use crate::process::PerProcess;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 /// The number of records that may wait for the subscriber.
@@ -20,7 +21,7 @@ type Record = Box<dyn FnOnce() + Send>;
 /// The number of records dropped since the last warning about them.
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-static QUEUE: LazyLock<mpsc::SyncSender<Record>> = LazyLock::new(|| {
+static QUEUE: PerProcess<mpsc::SyncSender<Record>> = PerProcess::new(|| {
     let (queue, records) = mpsc::sync_channel::<Record>(CAPACITY);
     let emit_all = move || records.iter().for_each(|emit| contain(emit).unwrap_or(()));
     // Without the thread the queue is closed, and every record is dropped.
@@ -40,7 +41,7 @@ pub(crate) fn defer(emit: impl FnOnce() + Send + 'static) {
             }
         });
     };
-    if QUEUE.try_send(Box::new(record)).is_err() {
+    if QUEUE.get().try_send(Box::new(record)).is_err() {
         DROPPED.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -48,7 +49,7 @@ pub(crate) fn defer(emit: impl FnOnce() + Send + 'static) {
 /// Waits until all earlier records are emitted, for at most [`FLUSH_TIMEOUT`].
 pub(crate) fn flush() {
     let (done, flushed) = mpsc::channel::<()>();
-    if QUEUE.try_send(Box::new(move || drop(done))).is_ok() {
+    if QUEUE.get().try_send(Box::new(move || drop(done))).is_ok() {
         let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
     }
 }

@@ -1,12 +1,14 @@
-//! After `close` returns, no socket of the member remains open. This test has its own binary
-//! because it counts the file descriptors of the process.
+//! After `close` returns, no socket of the member remains open, and none does in a forked child. This
+//! test has its own binary because it counts the file descriptors of the process, and forks it.
 #![cfg(target_os = "linux")]
 
 mod common;
 
 use common::{Kind, TIMEOUT, config, join};
+use rgroups::rpc::Method;
 use rgroups::{Channel, Config, block_on};
 use std::net::TcpListener;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,6 +38,69 @@ async fn reconnect_repeatedly() {
         assert!(Instant::now() < end, "{:?} instead of {before:?}", resources());
     }
     a.close().await.expect("leaves");
+}
+
+/// Returns the targets of the descriptors that are sockets or files of a store.
+fn sockets_and_store_files() -> Vec<String> {
+    let entries = std::fs::read_dir("/proc/self/fd").expect("Linux");
+    let targets = entries.filter_map(|entry| entry.ok()?.path().read_link().ok());
+    let targets = targets.map(|target| target.display().to_string());
+    targets.filter(|target| target.starts_with("socket:") || target.contains("/store.")).collect()
+}
+
+/// Runs `child` in a forked process, and asserts that it neither panics nor hangs.
+fn in_forked_child(child: impl FnOnce()) {
+    // SAFETY: the child ends with `_exit`, and glibc keeps its allocator usable there.
+    unsafe {
+        let process = libc::fork();
+        if process == 0 {
+            libc::alarm(120);
+            libc::_exit(i32::from(catch_unwind(AssertUnwindSafe(child)).is_err()));
+        }
+        let mut status = -1;
+        assert_eq!(libc::waitpid(process, &raw mut status, 0), process);
+        assert_eq!(status, 0, "the child has failed");
+    }
+}
+
+/// Checks that a child releases the descriptors of its parent's members, and can run its own.
+fn fork_beside_running_members() {
+    const ECHO: Method<u32, u32> = Method::new("echo");
+    let builder = |kind| Channel::builder(config(kind)).serve(ECHO, |_, n| async move { Ok(n) });
+    // These start the threads that all members of a process share.
+    let exercise = |from: &Channel, to: &Channel| {
+        assert_eq!(block_on(from.call(to.address(), ECHO, &1)), Ok(1));
+        block_on(from.sleep(Duration::from_millis(1)));
+    };
+    let local = block_on(builder(Kind::InProcess).join("test")).expect("joins");
+    exercise(&local, &local);
+    let others = sockets_and_store_files();
+
+    let directory = std::env::temp_dir().join(format!("rgroups-fork-{}", std::process::id()));
+    let tcp = builder(Kind::Tcp);
+    let a = block_on(tcp.clone().voters(1).data_dir(&directory).join("test")).expect("joins");
+    let b = block_on(tcp.join("test")).expect("joins");
+    let udp = block_on(builder(Kind::Udp).join("test")).expect("joins");
+    exercise(&b, &a);
+    assert!(sockets_and_store_files().iter().any(|target| target.ends_with("store.redb")));
+
+    // A child would keep a socket that a member is just opening, so let the connections settle.
+    thread::sleep(Duration::from_secs(1));
+    in_forked_child(|| {
+        rgroups::after_fork();
+        assert_eq!(sockets_and_store_files(), others);
+        let own = block_on(builder(Kind::InProcess).join("test")).expect("joins");
+        exercise(&own, &own);
+        block_on(own.close()).expect("leaves");
+    });
+
+    // This must do nothing in the parent.
+    rgroups::after_fork();
+    exercise(&b, &a);
+    for channel in [b, a, udp, local] {
+        block_on(channel.close()).expect("leaves");
+    }
+    std::fs::remove_dir_all(directory).expect("removes");
 }
 
 #[test]
@@ -70,4 +135,6 @@ fn a_closed_or_failed_member_leaves_no_descriptor() {
 
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("starts");
     runtime.block_on(reconnect_repeatedly());
+
+    fork_beside_running_members();
 }

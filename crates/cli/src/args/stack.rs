@@ -92,12 +92,12 @@ fn exit_without_secrets(error: &clap::Error) -> ! {
 
 impl Cli {
     /// Parses the command line. Exits on a usage error.
-    pub(crate) fn from_command_line() -> Self {
-        let matches =
-            help::group_commands(Self::command()).try_get_matches().unwrap_or_else(|mut e| {
-                help::omit_hidden_suggestions(&Self::command(), &mut e);
-                exit_without_secrets(&e)
-            });
+    pub(crate) fn from_command_line(arguments: impl Iterator<Item = std::ffi::OsString>) -> Self {
+        let command = help::group_commands(Self::command());
+        let matches = command.try_get_matches_from(arguments).unwrap_or_else(|mut e| {
+            help::omit_hidden_suggestions(&Self::command(), &mut e);
+            exit_without_secrets(&e)
+        });
         let mut cli = Self::from_arg_matches(&matches)
             .unwrap_or_else(|e| e.format(&mut Self::command()).exit());
         let stack = &mut cli.global.stack;

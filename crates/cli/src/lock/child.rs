@@ -29,13 +29,19 @@ impl Child {
             Failure::run(format!("cannot start the supervisor of the command: {e}"))
                 .with_exit_code(CANNOT_RUN)
         };
-        // This path stays valid if the binary is replaced during the wait for the lock.
-        let mut start = match Path::new("/proc/self/exe") {
-            path if path.exists() => Command::new(path),
-            _ => Command::new(std::env::current_exe().map_err(failed)?),
+        let mut start = match crate::launcher::embedded() {
+            Some(start) => start,
+            None => {
+                // This path stays valid if the binary is replaced during the wait for the lock.
+                let mut start = match Path::new("/proc/self/exe") {
+                    path if path.exists() => Command::new(path),
+                    _ => Command::new(std::env::current_exe().map_err(failed)?),
+                };
+                start.arg0("rgroups");
+                start
+            }
         };
         start
-            .arg0("rgroups")
             .args(json.then_some("--json"))
             .arg("lock-supervisor")
             .arg(format!("--parent={}", std::process::id()))

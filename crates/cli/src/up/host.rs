@@ -59,7 +59,7 @@ impl MemberHandle {
     ) -> Result<MemberHandle, Failure> {
         let program = std::env::current_exe()
             .map_err(|e| Failure::run(format!("cannot locate the rgroups executable: {e}")))?;
-        let mut command = Command::new(program);
+        let mut command = crate::launcher::embedded().unwrap_or_else(|| Command::new(program));
         command
             .args(["up-member", "--name", name, "--cluster", &spec.cluster])
             .args(["--every", &format!("{}ms", spec.every.as_millis())])

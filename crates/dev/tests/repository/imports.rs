@@ -11,6 +11,7 @@ const LIBRARY: &[&str] = &[
     "sync",
     "coop",
     "panic",
+    "process",
     "log",
     "watch",
     "copier",

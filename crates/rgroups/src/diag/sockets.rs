@@ -1,6 +1,7 @@
 //! The sockets and event loop of the diagnostics handler.
 
 use super::request::{AUTHENTICATION_LEN, LIMIT};
+use crate::process::Unshared;
 use if_addrs::{IfAddr, Interface};
 use mio::net::{TcpListener, UdpSocket};
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -38,7 +39,7 @@ const FAILURE_PENALTY: Duration = Duration::from_millis(250);
 pub(super) struct Sockets {
     poll: Poll,
     group: Option<MulticastSockets>,
-    listener: Option<TcpListener>,
+    listener: Option<Unshared<TcpListener>>,
     allowed_clients: AllowedClients,
     /// The offset of the text in a request, in bytes.
     text_offset: usize,
@@ -88,7 +89,7 @@ impl Sockets {
             false => None,
         };
         let listener = match plan.enable_tcp {
-            true => Some(listen(plan, local_ip)?),
+            true => Some(Unshared::new(listen(plan, local_ip)?)),
             false => None,
         };
         let mut sockets = Sockets {
@@ -113,7 +114,7 @@ impl Sockets {
             registry.register(&mut g.requests, UDP, Interest::READABLE)?;
             registry.register(&mut g.responses, UDP, Interest::READABLE)?;
         }
-        if let Some(l) = &mut sockets.listener {
+        if let Some(l) = sockets.listener.as_deref_mut() {
             registry.register(l, TCP, Interest::READABLE)?;
         }
         Ok(sockets)

@@ -2,10 +2,11 @@
 //! in `rgroups::testing`.
 
 use crate::panic::contain;
+use crate::process::PerProcess;
 use std::fmt::Debug;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -68,7 +69,7 @@ fn uptime() -> Duration {
 
 #[cfg(not(unix))]
 fn uptime() -> Duration {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    static ORIGIN: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
     ORIGIN.elapsed()
 }
 
@@ -105,13 +106,13 @@ impl Clock {
 
     /// Waits until `at`. This depends neither on the member's driver nor on the caller's executor.
     pub(crate) async fn sleep_until(self, at: Time) {
-        static TIMERS: LazyLock<Option<Runtime>> = LazyLock::new(|| start("rgroups timer", 1));
+        static TIMERS: PerProcess<Option<Runtime>> = PerProcess::new(|| start("rgroups timer", 1));
         while self.now() < at {
             let sleep = match self {
                 Self::Simulated(..) => tokio::time::sleep_until(self.instant(at).into()),
                 Self::System(_) => {
                     // Without timers, deadlines count as expired rather than never expiring.
-                    let Some(timers) = &*TIMERS else { return };
+                    let Some(timers) = TIMERS.get() else { return };
                     let _context = timers.enter();
                     tokio::time::sleep(at.since(self.now()).min(MAX_SLEEP))
                 }
@@ -162,11 +163,11 @@ pub(crate) enum Spawner {
 
 impl Spawner {
     fn handle(&self) -> Option<&Handle> {
-        static FALLBACK: LazyLock<Option<Runtime>> =
-            LazyLock::new(|| start("rgroups handler", FALLBACK_THREADS));
+        static FALLBACK: PerProcess<Option<Runtime>> =
+            PerProcess::new(|| start("rgroups handler", FALLBACK_THREADS));
         match self {
             Self::Runtime(handle) => Some(handle),
-            Self::Fallback => FALLBACK.as_ref().map(Runtime::handle),
+            Self::Fallback => FALLBACK.get().as_ref().map(Runtime::handle),
             Self::Simulated(_) => None,
         }
     }

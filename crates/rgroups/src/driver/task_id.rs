@@ -12,7 +12,8 @@ thread_local! {
     static ENTERED: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
 
-/// A tokio task, a thread outside any task, a [`separate_task`], or all handlers of one RPC method.
+/// A tokio task, a thread outside any task, a [`separate_task`], a task of [another
+/// executor](with_task_id), or all handlers of one RPC method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId(pub(super) u64);
 
@@ -90,6 +91,29 @@ pub async fn separate_task<F: IntoFuture>(future: F) -> F::Output {
     let id = TaskId(NEXT.fetch_add(1, Ordering::Relaxed));
     let mut future = pin!(future.into_future());
     poll_fn(|cx| id.enter(|| future.as_mut().poll(cx))).await
+}
+
+/// Calls `run`, and lets rgroups treat the operations that it polls as those of the task `id`.
+///
+/// rgroups needs to know which task [reads a stream and which one sends](separate_task). It recognizes
+/// tokio's tasks, but all tasks that another executor runs on one thread look like one. Such an executor,
+/// or a binding for another language, should make every poll through this function.
+///
+/// The low 61 bits of `id` must differ between tasks that exist at the same time. The address of a task is
+/// a suitable id.
+///
+/// ```
+/// use std::pin::Pin;
+/// use std::task::{Context, Poll};
+///
+/// fn poll_task(id: u64, task: Pin<&mut dyn Future<Output = ()>>, cx: &mut Context<'_>) -> Poll<()> {
+///     rgroups::with_task_id(id, || task.poll(cx))
+/// }
+/// ```
+pub fn with_task_id<R>(id: u64, run: impl FnOnce() -> R) -> R {
+    // These ids lie between the numbers of tokio and those of `separate_task`.
+    const FIRST: u64 = 1 << 61;
+    TaskId(FIRST + id % FIRST).enter(run)
 }
 
 /// Extracts the number of a tokio task id, which has no accessor.

@@ -5,6 +5,7 @@
 
 use super::NetCounters;
 use super::faults::Faults;
+use crate::process::PerProcess;
 use bytes::Bytes;
 use mio::Waker;
 use rgroups_core::VecMap;
@@ -14,7 +15,7 @@ use std::io;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// Maximum bytes queued for one receiver. Further datagrams are dropped.
 const QUEUE_LIMIT: usize = 64_000_000;
@@ -24,9 +25,9 @@ const PER_TURN: usize = 64;
 type Hubs = HashMap<String, Arc<Hub>>;
 
 fn hubs() -> MutexGuard<'static, Hubs> {
-    static HUBS: OnceLock<Mutex<Hubs>> = OnceLock::new();
+    static HUBS: PerProcess<Mutex<Hubs>> = PerProcess::new(Mutex::default);
     // Poisoning is harmless: single insertions and removals leave the map consistent.
-    HUBS.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
+    HUBS.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ use super::bind::LocalIp;
 use super::mmsg::Slots;
 use super::udp::{bind_multicast, open_sender, with_interface_scope};
 use super::{BindFailure, MPING, NetCounters, mmsg};
+use crate::process::Unshared;
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
@@ -30,10 +31,10 @@ pub(crate) struct MpingPlan {
 /// A sending socket on an ephemeral port, and a receiving socket on the group's port.
 #[derive(Debug)]
 pub(crate) struct MpingSocket {
-    sender: UdpSocket,
+    sender: Unshared<UdpSocket>,
     local: SocketAddr,
     group: SocketAddr,
-    receiver: UdpSocket,
+    receiver: Unshared<UdpSocket>,
     readable: bool,
     slots: Slots,
 }
@@ -53,10 +54,10 @@ impl MpingSocket {
             .register(&mut sender, MPING, Interest::READABLE)
             .map_err(|e| BindFailure::system("register the MPING socket for polling", e))?;
         Ok(MpingSocket {
-            sender,
+            sender: Unshared::new(sender),
             local: without_scope(local),
             group: with_interface_scope(plan.local_ip, plan.group),
-            receiver,
+            receiver: Unshared::new(receiver),
             readable: true,
             slots: Slots::new(),
         })

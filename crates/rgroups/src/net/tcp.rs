@@ -9,6 +9,7 @@ use super::faults::Faults;
 use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
 use super::throttle::Throttle;
 use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection, sockopt};
+use crate::process::Unshared;
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
@@ -86,7 +87,7 @@ impl Options {
 
 #[derive(Debug)]
 struct Listener {
-    socket: TcpListener,
+    socket: Unshared<TcpListener>,
     port: Port,
     at: SocketAddr,
     readable: bool,
@@ -278,6 +279,7 @@ impl Streams {
                     let token = self.new_token();
                     self.registry.register(&mut socket, Token(token), Interest::READABLE)?;
                     // A listener's token is `FIRST_STREAM` plus its index in this list.
+                    let socket = Unshared::new(socket);
                     self.listeners.push(Listener { socket, port, at, readable: true });
                     self.needs_upkeep = true;
                     return Ok(at);
@@ -706,7 +708,7 @@ impl Streams {
     #[cold]
     pub(crate) fn finish(&mut self) {
         for mut l in self.listeners.drain(..) {
-            let _ = self.registry.deregister(&mut l.socket);
+            let _ = self.registry.deregister(&mut *l.socket);
         }
         let ids: Vec<ConnId> = self.conns.keys().copied().collect();
         for id in ids {
@@ -805,7 +807,7 @@ impl Streams {
         self.readable.remove(id);
         self.dirty.remove(id);
         self.timed.remove(id);
-        if let Some(stream) = conn.stream.as_mut() {
+        if let Some(stream) = conn.stream.as_deref_mut() {
             let _ = self.registry.deregister(stream);
         }
         Some(conn)

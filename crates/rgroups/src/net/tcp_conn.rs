@@ -4,6 +4,7 @@ use super::throttle::Throttle;
 use super::unsent_limit::UnsentLimit;
 use super::{mmsg, sockopt};
 use crate::copier::Copier;
+use crate::process::Unshared;
 use bytes::{Bytes, BytesMut};
 #[cfg(unix)]
 use libc::{EINPROGRESS, ENOBUFS};
@@ -65,7 +66,7 @@ pub(crate) enum Layer {
 /// A TCP connection.
 #[derive(Debug)]
 pub(crate) struct Conn {
-    pub(crate) stream: Option<TcpStream>,
+    pub(crate) stream: Option<Unshared<TcpStream>>,
     pub(crate) token: usize,
     pub(crate) phase: Phase,
     /// The transport or protocol that owns the connection.
@@ -127,7 +128,7 @@ impl Conn {
             sockopt::limit_unsent(stream, UnsentLimit::MIN);
         }
         Self {
-            stream,
+            stream: stream.map(Unshared::new),
             token,
             phase,
             port,
@@ -183,7 +184,7 @@ impl Conn {
     /// Lets the kernel take the queue of a closing connection, because it continues to send after
     /// the socket is closed.
     pub(crate) fn lift_unsent_limit(&mut self) {
-        if let Some(stream) = &self.stream {
+        if let Some(stream) = self.stream.as_deref() {
             sockopt::limit_unsent(stream, UnsentLimit::MAX);
             self.writable = true;
         }
@@ -223,7 +224,7 @@ impl Conn {
 
     /// Writes as much as the kernel accepts, and returns the number of plaintext bytes that have left the queue.
     pub(crate) fn flush(&mut self, system_calls: &mut u64) -> io::Result<usize> {
-        let Some(stream) = self.stream.as_mut() else { return Ok(0) };
+        let Some(stream) = self.stream.as_deref_mut() else { return Ok(0) };
         match self.phase {
             Phase::Open | Phase::Draining { .. } => {}
             Phase::Connecting { .. } | Phase::Blackholed { .. } => return Ok(0),
@@ -320,7 +321,7 @@ impl Conn {
                 let Err(rejected) = stream::require_plain_text(&bytes) else {
                     return Read::Bytes(bytes);
                 };
-                if let (Some(socket), None) = (&self.stream, self.peer) {
+                if let (Some(socket), None) = (self.stream.as_deref(), self.peer) {
                     // The notice only tells the peer why, so it may be lost.
                     let _ = write_slices(socket, &[IoSlice::new(stream::PLAIN_TEXT_NOTICE)]);
                 }
@@ -335,7 +336,8 @@ impl Conn {
                 };
                 plaintext.clear();
                 // The alert only tells the peer why, so it may be lost.
-                let _ = self.stream.as_ref().map(|stream| session.write_to(&mut NoSignal(stream)));
+                let _ =
+                    self.stream.as_deref().map(|stream| session.write_to(&mut NoSignal(stream)));
                 Read::Rejected(rejected)
             }
             (Read::End, Layer::Tls(session)) if session.is_unanswered() => {
@@ -364,7 +366,7 @@ impl Conn {
     }
 
     fn read_socket(&mut self, chunk: &mut BytesMut, copier: &mut Copier) -> Read {
-        let Some(stream) = self.stream.as_ref() else { return Read::Nothing };
+        let Some(stream) = self.stream.as_deref() else { return Read::Nothing };
         if chunk.capacity() - chunk.len() < READ_CHUNK / 4 {
             *chunk = BytesMut::with_capacity(READ_CHUNK);
         }
@@ -390,7 +392,7 @@ impl Conn {
 
     /// Returns the result of the connection attempt, or `None` while it is in progress.
     pub(crate) fn connect_result(&self) -> Option<io::Result<()>> {
-        let stream = self.stream.as_ref()?;
+        let stream = self.stream.as_deref()?;
         match stream.take_error() {
             Ok(Some(e)) | Err(e) => return Some(Err(e)),
             Ok(None) => {}

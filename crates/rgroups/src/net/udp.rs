@@ -11,6 +11,7 @@ use super::mmsg::{MAX_SLOTS, Received, Slots};
 use super::watch::Watch;
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg, sockopt};
 use crate::log::log;
+use crate::process::Unshared;
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
@@ -102,7 +103,7 @@ enum SendBufferState {
 struct SocketState {
     /// Declared before `socket`, so that it is dropped first.
     watch: Option<Watch>,
-    socket: UdpSocket,
+    socket: Unshared<UdpSocket>,
     readable: bool,
     /// Whether the last receive call returned at least [`FEW_SLOTS`] datagrams.
     is_busy: bool,
@@ -138,7 +139,7 @@ impl Udp {
             Ok(SocketState {
                 watch: None,
                 gso: mmsg::offload(&socket),
-                socket,
+                socket: Unshared::new(socket),
                 readable: true,
                 is_busy: false,
                 overflowed: 0,
@@ -167,7 +168,7 @@ impl Udp {
     pub(crate) fn limits(&self) -> SocketLimits {
         // The kernel charges its own overhead to the buffer: a 1,400-byte datagram takes about 2,300
         // bytes. Only half of the buffer therefore counts as payload.
-        let capacity = |s: &SocketState| SockRef::from(&s.socket).recv_buffer_size().ok();
+        let capacity = |s: &SocketState| SockRef::from(&*s.socket).recv_buffer_size().ok();
         let sockets = self.multicast.iter().chain([&self.unicast]);
         SocketLimits {
             datagram_size: Some(self.max_datagram).filter(|size| *size < UNLIMITED_DATAGRAM),
@@ -185,7 +186,7 @@ impl Udp {
         counters: &mut NetCounters,
     ) {
         let to = self.local_ip.with_local_scope(to);
-        let socket = &self.unicast.socket;
+        let socket = &*self.unicast.socket;
         // Without the option, a probe still detects paths that drop fragments.
         let _ = sockopt::set_dont_fragment(&SockRef::from(socket), to.ip(), true);
         let sent = socket.send_to(bytes, to);
@@ -373,14 +374,15 @@ impl Udp {
         };
         if let Some(state) = &mut self.multicast {
             let interest = input(state);
-            counters.errors +=
-                u64::from(registry.reregister(&mut state.socket, UDP_MULTICAST, interest).is_err());
+            counters.errors += u64::from(
+                registry.reregister(&mut *state.socket, UDP_MULTICAST, interest).is_err(),
+            );
         }
         let interest = match self.send_buffer {
             SendBufferState::Congested => input(&self.unicast) | Interest::WRITABLE,
             SendBufferState::Free | SendBufferState::BecameWritable => input(&self.unicast),
         };
-        if registry.reregister(&mut self.unicast.socket, UDP_UNICAST, interest).is_err() {
+        if registry.reregister(&mut *self.unicast.socket, UDP_UNICAST, interest).is_err() {
             // No writable event may arrive now, so mark the buffer as free to make the next flush
             // try again.
             self.send_buffer = SendBufferState::Free;

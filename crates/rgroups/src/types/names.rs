@@ -5,9 +5,10 @@
 use rgroups_core::VecMap;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::Address;
+use crate::process::PerProcess;
 
 /// The number of names that are kept. Beyond it, the oldest is evicted.
 const CAPACITY: usize = 4_096;
@@ -18,10 +19,14 @@ struct Cache {
     order: VecDeque<Address>,
 }
 
-static CACHE: Mutex<Cache> = Mutex::new(Cache { names: VecMap::new(), order: VecDeque::new() });
+fn cache() -> MutexGuard<'static, Cache> {
+    static CACHE: PerProcess<Mutex<Cache>> =
+        PerProcess::new(|| Mutex::new(Cache { names: VecMap::new(), order: VecDeque::new() }));
+    CACHE.get().lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 pub(crate) fn remember(member: Address, name: &Arc<str>) {
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = cache();
     if cache.names.insert(member, Arc::clone(name)).is_none() {
         cache.order.push_back(member);
     }
@@ -37,7 +42,7 @@ pub(crate) struct Named(pub(crate) Address);
 
 impl fmt::Display for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = CACHE.lock().unwrap_or_else(PoisonError::into_inner).names.get(&self.0).cloned();
+        let name = cache().names.get(&self.0).cloned();
         match name {
             Some(name) => name.escape_debug().fmt(f),
             None => self.0.fmt(f),

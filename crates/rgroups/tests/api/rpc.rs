@@ -4,7 +4,8 @@ use crate::common;
 
 use common::{Kind, Member, TIMEOUT, await_view, cluster_with, config, message};
 use rgroups::rpc::{
-    CallError, CallOptions, Caller, Filter, Method, RpcError, Targets, ValueCall, Wait,
+    CallError, CallOptions, Caller, Filter, HandlerError, Method, RpcError, Targets, ValueCall,
+    Wait,
 };
 use rgroups::{
     Address, Channel, ChannelBuilder, CloseError, Flags, Message, ObjectValue, SendError, block_on,
@@ -414,4 +415,31 @@ fn registering_a_method_twice_fails_the_join() {
     let builder = adder(Channel::builder(config(Kind::InProcess))).serve(HANG, |_, ()| pending());
     let error = block_on(builder.join("test")).expect_err("the name is ambiguous");
     assert!(error.to_string().contains("\"hang\" has two handlers"), "{error}");
+}
+
+#[test]
+fn method_with_a_run_time_name_reports_each_kind_of_failure() {
+    let name = format!("check {}", std::process::id());
+    let method = Method::<u32, u32, u64>::from_name(&name).limit(2);
+    assert!(std::ptr::eq(method.name(), Method::<(), ()>::from_name(&name).name()));
+    let builder = Channel::builder(config(Kind::InProcess));
+    let builder = builder.serve_dynamic(method, |_, number| async move {
+        match number {
+            0 => Err(HandlerError::Typed(7)),
+            1 => Err(HandlerError::InvalidArguments("expected an even number".to_owned())),
+            2 => Err(HandlerError::Unexpected("out of luck".to_owned())),
+            _ => Ok(number),
+        }
+    });
+    let channel = block_on(builder.join("test")).expect("joins");
+    let from = channel.address();
+    let call = |number: u32| block_on(channel.call(from, method, &number));
+    let remote = |message: &str| {
+        Err(CallError::Rpc(RpcError::Remote { from, class: None, message: message.to_owned() }))
+    };
+
+    assert_eq!(call(0), Err(CallError::Handler(7)));
+    assert_eq!(call(1), remote("failed to decode the arguments: expected an even number"));
+    assert_eq!(call(2), remote("out of luck"));
+    assert_eq!(call(4), Ok(4));
 }

@@ -11,6 +11,7 @@ use super::provider::{MAX_BUFFERED, RequestHandle, SendProgress};
 use super::requester::ChunkQueue;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
+use crate::process::Unshared;
 use bytes::Bytes;
 use rgroups_core::node::eviction_candidate;
 use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
@@ -62,7 +63,7 @@ impl Acceptor {
         }
         socket.bind(&at.into())?;
         socket.listen(16)?;
-        let listener = TcpListener::from(socket);
+        let listener = Unshared::new(TcpListener::from(socket));
         let bound = listener.local_addr()?;
         let acceptor = Arc::new(Self {
             bound,

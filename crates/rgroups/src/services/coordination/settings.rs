@@ -12,6 +12,9 @@ use crate::channel::{Extension, Owner, Wait};
 use crate::driver::shared::Shared;
 use crate::{ChannelBuilder, ConnectError, StoreId};
 
+/// The files of a data directory whose locks a forked child would keep alive.
+const LOCKED_FILES: [&str; 3] = ["store.lock", "store.redb", "store.journal"];
+
 /// The store settings of a member that uses the store.
 #[derive(Clone, Debug, Default)]
 struct StoreSettings {
@@ -51,6 +54,13 @@ impl Extension for StoreSettings {
             && let Medium::Directory(path) = &replica.medium
         {
             replica.medium = Medium::Simulated(host.disk(path));
+        }
+        if let Some(replica) = &config.replica
+            && let Medium::Directory(path) = &replica.medium
+        {
+            for file in LOCKED_FILES {
+                crate::process::unshare_file(&path.join(file));
+            }
         }
         StoreService::start(&owner.shared, config, self.requires_quorum, seed)
             .map_err(|error| ConnectError::system("start the store's thread", &error))

@@ -1,11 +1,14 @@
 //! The definition of a typed method, which its callers and its handler share.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::{Mutex, PoisonError};
 
 use super::RpcError;
 use crate::Diagnose;
 use crate::codec::Cbor;
+use crate::process::PerProcess;
 
 /// A method with arguments of type `A`, which returns a `T` or fails with an `E`. All three are
 /// encoded with the codec `C`. Use a tuple or a struct for several arguments.
@@ -44,6 +47,21 @@ impl<A, T, E, C> Method<A, T, E, C> {
             arguments: PhantomData,
             result: PhantomData,
         }
+    }
+
+    /// Like [`Method::new`], for a name that is known only at run time.
+    ///
+    /// The process keeps one copy of each distinct name until it ends, so do not pass names from an
+    /// unbounded or untrusted source.
+    pub fn from_name(name: &str) -> Self {
+        static NAMES: PerProcess<Mutex<BTreeSet<&'static str>>> = PerProcess::new(Mutex::default);
+        let mut names = NAMES.get().lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = names.get(name) {
+            return Self::new(known);
+        }
+        let name: &str = String::from(name).leak();
+        names.insert(name);
+        Self::new(name)
     }
 
     /// Sets how many handlers of this method a member runs at once. Default: 1,024.
@@ -114,6 +132,19 @@ impl<A, T, E, C> fmt::Debug for Method<A, T, E, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Method").field(&self.name).finish()
     }
+}
+
+/// The error of a handler that is registered with [`serve_dynamic`](crate::ChannelBuilder::serve_dynamic).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HandlerError<E> {
+    /// An error of the method. The caller gets [`CallError::Handler`].
+    Typed(E),
+    /// The arguments have another type, for this reason, and the handler has done nothing. The caller gets
+    /// [`RpcError::Remote`], but [`call_any`](crate::Channel::call_any) first tries other workers.
+    InvalidArguments(String),
+    /// An unexpected failure, like a panic. The caller gets [`RpcError::Remote`] with this message.
+    Unexpected(String),
 }
 
 /// The error of a call to a [`Method`].

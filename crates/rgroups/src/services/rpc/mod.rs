@@ -74,7 +74,7 @@ pub(crate) use client::call_service;
 #[cfg(feature = "jgroups-objects")]
 pub(crate) use client::{Callee, invoke};
 pub use filter::Filter;
-pub use method::{CallError, Method};
+pub use method::{CallError, HandlerError, Method};
 pub use responses::{CallOptions, Responses, RoutedOptions, RpcError};
 pub use rgroups_core::services::rpc::Wait;
 pub use service::Caller;

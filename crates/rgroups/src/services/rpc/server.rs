@@ -9,10 +9,25 @@ use serde::de::DeserializeOwned;
 
 use super::method::Limits;
 use super::service::{Handler, Registry, error, reply_of, undecodable};
-use super::{Caller, Method, MethodName};
+use super::{Caller, HandlerError, Method, MethodName};
 use crate::codec::{self, Codec};
 use crate::panic::CatchDrop;
 use crate::{ChannelBuilder, ObjectValue};
+
+/// Encodes the result of a typed handler.
+fn encode_result<C: Codec, T: Serialize, E: Serialize>(
+    result: Result<T, HandlerError<E>>,
+) -> Result<Reply, Failure> {
+    let unencodable = |why| error(format!("failed to encode the result: {why}"));
+    match result {
+        Ok(value) => codec::encode::<C, T>(&value).map(Reply::Bytes).map_err(unencodable),
+        Err(HandlerError::Typed(e)) => {
+            Err(codec::encode::<C, E>(&e).map_or_else(unencodable, Failure::Typed))
+        }
+        Err(HandlerError::InvalidArguments(why)) => Err(undecodable(&why)),
+        Err(HandlerError::Unexpected(message)) => Err(error(message)),
+    }
+}
 
 impl ChannelBuilder {
     fn register(self, method: MethodName, handler: Handler, limits: Limits) -> Self {
@@ -42,15 +57,31 @@ impl ChannelBuilder {
             let started = codec::decode::<C, A>(&args).map(|args| handler(caller, args));
             Box::pin(async move {
                 let started = started.map_err(|why| undecodable(&why))?;
-                let unencodable = |why| error(format!("failed to encode the result: {why}"));
-                match started.await {
-                    Ok(value) => {
-                        codec::encode::<C, T>(&value).map(Reply::Bytes).map_err(unencodable)
-                    }
-                    Err(e) => {
-                        Err(codec::encode::<C, E>(&e).map_or_else(unencodable, Failure::Typed))
-                    }
-                }
+                encode_result::<C, T, E>(started.await.map_err(HandlerError::Typed))
+            })
+        }));
+        self.register(method.name().into(), handler, method.limits)
+    }
+
+    /// Like [`ChannelBuilder::serve`], for a handler that checks the type of its arguments itself, and that
+    /// can fail without a panic. This suits handlers in another language; see also [`Method::from_name`].
+    pub fn serve_dynamic<A, T, E, C, F>(
+        self,
+        method: Method<A, T, E, C>,
+        handler: impl Fn(Caller, A) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        A: DeserializeOwned,
+        T: Serialize,
+        E: Serialize,
+        C: Codec,
+        F: Future<Output = Result<T, HandlerError<E>>> + Send + 'static,
+    {
+        let handler = Handler::Bytes(Box::new(move |caller, args| {
+            let started = codec::decode::<C, A>(&args).map(|args| handler(caller, args));
+            Box::pin(async move {
+                let started = started.map_err(|why| undecodable(&why))?;
+                encode_result::<C, T, E>(started.await)
             })
         }));
         self.register(method.name().into(), handler, method.limits)

@@ -4,7 +4,9 @@ use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value};
 use crate::simulated::{each, ms, secs, simulate_topics};
 use rgroups::topic::{Subscription, Topic, TopicError};
-use rgroups::{Channel, SendError, separate_task};
+use rgroups::{Channel, SendError, separate_task, with_task_id};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -86,6 +88,28 @@ fn separate_publisher_may_start_while_the_reader_pauses() {
                 publish(topic, published).await;
             };
             tokio::join!(read(subscription, secs(25), count), separate_task(publishing));
+        })
+        .await;
+    });
+}
+
+/// Polls `future` as the task `id` of another executor.
+async fn as_task<F: Future>(id: u64, future: F) -> F::Output {
+    let mut future = pin!(future);
+    poll_fn(|cx| with_task_id(id, || future.as_mut().poll(cx))).await
+}
+
+#[test]
+fn publisher_with_its_own_task_id_may_start_while_the_reader_pauses() {
+    simulate_topics(async |net| {
+        let members = pair(&net, |builder| builder).await;
+        assert_backpressure(members, 0, |topic, subscription, [published, count]| async move {
+            let publishing = async {
+                topic.publish(&payload(0, SIZE)).await.expect("published");
+                sleep(secs(1)).await;
+                publish(topic, published).await;
+            };
+            tokio::join!(as_task(1, read(subscription, secs(25), count)), as_task(2, publishing));
         })
         .await;
     });
