@@ -1,0 +1,269 @@
+"""Waits for operations on an asyncio event loop. `_blocking.runtime` has the same functions."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import functools
+import inspect
+import socket
+import types
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Generic, ParamSpec, TypeVar
+
+from .. import _native
+from .._native import PENDING
+from .._waiting import Deadline as Deadline
+from .._waiting import must_yield as must_yield
+from .._waiting import new_waiter, note_suspension
+
+P = ParamSpec("P")
+T = TypeVar("T")
+C = TypeVar("C", bound=AbstractAsyncContextManager[Any])
+
+_MAX_HEARTBEAT_INTERVAL = 1.0
+
+
+class _LoopWaiter:
+    """Wakes the tasks of one event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.native = new_waiter()
+        self.futures: dict[int, asyncio.Future[None]] = {}
+        # The callback must not keep the context of the first task alive.
+        contextvars.Context().run(self._listen, loop)
+
+    def _listen(self, loop: asyncio.AbstractEventLoop) -> None:
+        try:
+            loop.add_reader(self.native.fileno(), self._wake)
+        except NotImplementedError:
+            # The default loop of Windows can only read.
+            self._reading = loop.create_task(self._read(loop))
+
+    async def _read(self, loop: asyncio.AbstractEventLoop) -> None:
+        try:
+            with socket.socket(fileno=socket.dup(self.native.fileno())) as reader:
+                reader.setblocking(False)
+                while True:
+                    await loop.sock_recv(reader, 64)
+                    self._wake()
+        finally:
+            # Tasks that outlive this one register with a new waiter.
+            _waiters.pop(loop, None)
+            for future in self.futures.values():
+                _resolve(future)
+
+    def _wake(self) -> None:
+        for token in self.native.take_tokens():
+            future = self.futures.get(token)
+            if future is not None and not future.done():
+                future.set_result(None)
+
+
+_waiters: dict[asyncio.AbstractEventLoop, _LoopWaiter] = {}
+_tasks: set[asyncio.Task[None]] = set()
+_inherited: list[object] = []
+
+
+def forget_parent() -> None:
+    # Collecting a loop would close it, and so change the poller that it shares with the parent.
+    _inherited.extend([*_waiters.items(), *_tasks])
+    _waiters.clear()
+    _tasks.clear()
+
+
+def _add_waiter(loop: asyncio.AbstractEventLoop) -> _LoopWaiter:
+    for other in list(_waiters):
+        if other.is_closed():
+            _waiters.pop(other, None)
+    waiter = _waiters[loop] = _LoopWaiter(loop)
+    return waiter
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+def current_task_id() -> int:
+    return id(asyncio.current_task())
+
+
+async def yield_now() -> None:
+    await asyncio.sleep(0)
+
+
+async def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
+    """Polls an operation until it completes. Cancellation and a timeout drop it at once."""
+    try:
+        task = id(asyncio.current_task())
+        # Yielding after the poll could lose a result to a cancellation.
+        if must_yield(task):
+            await asyncio.sleep(0)
+        result = operation.poll(task)
+        if result is not PENDING:
+            return result
+
+        note_suspension()
+        loop = asyncio.get_running_loop()
+        deadline = None if timeout is None else Deadline(timeout)
+        while result is PENDING:
+            remaining = None if deadline is None else deadline.check()
+            waiter = _waiters.get(loop) or _add_waiter(loop)
+            token = id(operation)
+            future = waiter.futures[token] = loop.create_future()
+            timer = None if remaining is None else loop.call_later(remaining, _resolve, future)
+            try:
+                operation.notify(waiter.native, token)
+                await future
+            finally:
+                del waiter.futures[token]
+                if timer is not None:
+                    timer.cancel()
+            result = operation.poll(task)
+        return result
+    except BaseException:
+        operation.cancel()
+        raise
+
+
+async def call(function: Callable[[T], object], argument: T) -> None:
+    """Calls a function that may be a coroutine function."""
+    result = function(argument)
+    if inspect.isawaitable(result):
+        await result
+
+
+def spawn(
+    function: Callable[[], Coroutine[Any, Any, None]], name: str, on_end: Callable[[], None]
+) -> None:
+    """Runs a function in the background, and then `on_end`, even if the task never starts."""
+    task = asyncio.get_running_loop().create_task(function(), name=name)
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    task.add_done_callback(lambda _: on_end())
+
+
+def keep_alive(guard: _native.Guard, stall_timeout: float | None) -> None:
+    """Makes the guard depend on heartbeats of the running loop."""
+    if stall_timeout is None:
+        return
+    loop = asyncio.get_running_loop()
+    interval = min(_MAX_HEARTBEAT_INTERVAL, stall_timeout / 4)
+    # A guard that the application has dropped must be released.
+    reference = weakref.ref(guard)
+
+    def beat() -> None:
+        guard = reference()
+        if guard is not None and not guard.is_inherited():
+            if guard.expect_heartbeat(stall_timeout + interval):
+                loop.call_later(interval, beat)
+
+    beat()
+
+
+async def run_while_held(guard: _native.Guard, start: Callable[[], Awaitable[T]]) -> T:
+    """Runs a job, and cancels it if the guard is lost. Returns only after the job has ended."""
+    guard.check()
+    job = _GuardedJob(guard, start)
+    task = asyncio.ensure_future(job.run())
+    watcher = asyncio.ensure_future(job.cancel_on_loss(task))
+    try:
+        # Cancelling this task cancels the job, and still waits for its end.
+        return await task
+    except asyncio.CancelledError:
+        if job.is_cancelled_by_loss and not _is_being_cancelled():
+            guard.check()
+        raise
+    finally:
+        watcher.cancel()
+
+
+def _is_being_cancelled() -> bool:
+    # Python 3.10 lacks this method.
+    cancelling = getattr(asyncio.current_task(), "cancelling", None)
+    return cancelling is not None and cancelling() > 0
+
+
+class _GuardedJob(Generic[T]):
+    """A job that is cancelled once if its lock is lost."""
+
+    def __init__(self, guard: _native.Guard, start: Callable[[], Awaitable[T]]) -> None:
+        self._guard = guard
+        self._start = start
+        self.is_cancelled_by_loss = False
+
+    async def run(self) -> T:
+        job = self._start()
+        if not inspect.isawaitable(job):
+            raise TypeError(f"the job returned {job!r}: expected an `async def` function")
+        return await self._step(_await(job))
+
+    async def cancel_on_loss(self, task: asyncio.Future[T]) -> None:
+        await wait(self._guard.lost())
+        if not self.is_cancelled_by_loss:
+            self.is_cancelled_by_loss = True
+            task.cancel()
+
+    @types.coroutine
+    def _step(self, job: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+        """Checks the guard before each step, because after a stall the job may be woken first."""
+        error: BaseException | None = None
+        while True:
+            try:
+                awaited = job.send(None) if error is None else job.throw(error)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            try:
+                yield awaited
+                error = None
+            except BaseException as thrown:
+                error = thrown
+                if isinstance(thrown, (GeneratorExit, asyncio.CancelledError)):
+                    continue
+            if not self.is_cancelled_by_loss and self._guard.is_lost():
+                self.is_cancelled_by_loss = True
+                error = asyncio.CancelledError()
+
+
+async def _await(awaitable: Awaitable[T]) -> T:
+    return await awaitable
+
+
+class Opening(Coroutine[Any, Any, C]):
+    """A coroutine whose result is a context manager. It can be awaited, or entered directly."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, C]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, None, C]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *exception: Any) -> Any:
+        return self._coroutine.throw(*exception)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    async def __aenter__(self) -> C:
+        self._opened = await self._coroutine
+        return self._opened
+
+    async def __aexit__(self, kind: Any, error: Any, traceback: Any) -> None:
+        await self._opened.__aexit__(kind, error, traceback)
+
+
+def opening(function: Callable[P, Coroutine[Any, Any, C]]) -> Callable[P, Opening[C]]:
+    """Lets ``async with function()`` stand for ``async with await function()``."""
+
+    @functools.wraps(function)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> Opening[C]:
+        return Opening(function(*args, **kwargs))
+
+    return wrapper

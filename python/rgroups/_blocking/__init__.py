@@ -1,0 +1,1 @@
+"""The API for threads and greenlets. Only `runtime` and `server` are written by hand."""
