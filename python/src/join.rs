@@ -109,7 +109,7 @@ impl Options {
             builder = builder.voters(count);
         }
         if let Some(path) = &self.data_dir {
-            builder = builder.data_dir(path);
+            builder = builder.shared_data_dir(path);
         }
         if let Some(zone) = &self.zone {
             builder = builder.zone(zone);
