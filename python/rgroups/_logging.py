@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import threading
 
 from . import _native
 from ._blocking.runtime import wait
+from ._errors import ForkError
 
 logger = logging.getLogger("rgroups")
 
@@ -34,6 +36,8 @@ def forget_parent() -> None:
 
 
 def _forward() -> None:
-    while True:
-        wait(_native.log_records_ready())
-        flush()
+    # A greenlet survives a fork, unlike a thread.
+    with contextlib.suppress(ForkError):
+        while True:
+            wait(_native.log_records_ready())
+            flush()

@@ -52,14 +52,21 @@ def register(membership: Membership) -> None:
             if getattr(process, "_parent_pid", None) is not None:
                 finalize = sys.modules[f"{package}.util"].Finalize
                 _finalizers[package] = finalize(None, close_all, exitpriority=0)
+    # Celery's pool skips those finalizers too. Connecting a receiver again has no effect.
+    if "celery.signals" in sys.modules:
+        sys.modules["celery.signals"].worker_process_shutdown.connect(_close_celery_worker)
+
+
+def _close_celery_worker(**details: object) -> None:
+    close_all()
 
 
 def close_all(timeout: float = EXIT_TIMEOUT) -> None:
     """Closes all channels of this process, and blocks for at most `timeout` seconds.
 
-    This happens by itself when the interpreter exits, and when a ``multiprocessing`` worker ends.
-    Call it from the shutdown hook of any other worker that ends with ``os._exit``. Failures are
-    logged, not raised.
+    This happens by itself when the interpreter exits, and when a worker of ``multiprocessing`` or
+    Celery ends. Call it from the shutdown hook of any other worker that ends with ``os._exit``.
+    Failures are logged, not raised.
     """
     while _exit_hooks:
         _exit_hooks.pop()()

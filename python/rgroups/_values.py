@@ -408,7 +408,14 @@ class _Field(NamedTuple):
 def _fields(declared: Any) -> list[_Field]:
     hints = typing.get_type_hints(declared)
     if typing.is_typeddict(declared):
-        required = declared.__required_keys__
+        # `__required_keys__` misses the markers in annotations that are strings.
+        required = set(declared.__required_keys__)
+        for name, hint in typing.get_type_hints(declared, include_extras=True).items():
+            marker = getattr(typing.get_origin(hint), "_name", None)
+            if marker == "Required":
+                required.add(name)
+            elif marker == "NotRequired":
+                required.discard(name)
         return [_Field(name, converter(hint), name in required) for name, hint in hints.items()]
     fields = []
     for field in dataclasses.fields(declared):
@@ -445,7 +452,9 @@ def _record(declared: Any) -> Converter:
         if not isinstance(value, dict if is_dict else declared):
             raise Mismatch(name, value)
         if not is_dict:
-            value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+            value = {
+                field.name: getattr(value, field.name) for field in dataclasses.fields(declared)
+            }
         return convert_fields(value, is_encoding=True)
 
     def from_plain(plain: Any) -> Any:
@@ -491,7 +500,9 @@ def keep_unknown_fields(stored: Any, known: Any, new: Any) -> Any:
 
 def _has_unknown_fields(stored: Any, known: Any) -> bool:
     if isinstance(stored, dict) and isinstance(known, dict):
-        return any(key not in known or _has_unknown_fields(stored[key], known[key]) for key in stored)
+        return any(
+            key not in known or _has_unknown_fields(stored[key], known[key]) for key in stored
+        )
     if isinstance(stored, list) and isinstance(known, (list, tuple)):
         return any(map(_has_unknown_fields, stored, known))
     return False

@@ -17,11 +17,51 @@ from ._blocking.map import HeldEntry, Map
 from ._blocking.stream import Stream
 from ._blocking.subscription import Subscription
 from ._blocking.topic import Topic
-from ._errors import CloseError, ClosedError, ConfigError, DecodeError, EncodeError, Error, ForkError, GapError, HandlerError, JoinError, LockHeldError, LockLostError, NoSuchMethodError, PublishError, RemoteError, RpcError, RpcTimeoutError, StateLostError, StoreError, StoreTimeoutError, UnacknowledgedError
+from ._errors import (
+    ClosedError,
+    CloseError,
+    ConfigError,
+    DecodeError,
+    EncodeError,
+    Error,
+    ForkError,
+    GapError,
+    HandlerError,
+    JoinError,
+    LockHeldError,
+    LockLostError,
+    NoSuchMethodError,
+    PublishError,
+    RemoteError,
+    RpcError,
+    RpcTimeoutError,
+    StateLostError,
+    StoreError,
+    StoreTimeoutError,
+    UnacknowledgedError,
+)
 from ._membership import close_all
 from ._method import Caller, Method, method
 from ._native import Address
-from ._types import CutOff, DropOldest, EntryRemoved, EntrySet, Gap, Health, Leader, Listing, LockHolder, LockStatus, MapGap, Member, Message, Outcome, Responses, Versioned, View
+from ._types import (
+    CutOff,
+    DropOldest,
+    EntryRemoved,
+    EntrySet,
+    Gap,
+    Health,
+    Leader,
+    Listing,
+    LockHolder,
+    LockStatus,
+    MapGap,
+    Member,
+    Message,
+    Outcome,
+    Responses,
+    Versioned,
+    View,
+)
 
 __all__ = [
     "Address",

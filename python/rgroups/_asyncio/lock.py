@@ -163,7 +163,9 @@ class Lock:
         Raises:
             LockLostError: The lock was lost before the job ended. See also `acquire`.
         """
-        guard = await acquire(self._native, self._membership, max_hold, timeout=timeout, is_job=True)
+        guard = await acquire(
+            self._native, self._membership, max_hold, timeout=timeout, is_job=True
+        )
         return await run_and_release(guard, job)
 
     async def status(self, timeout: float = 10.0) -> LockStatus:

@@ -35,11 +35,11 @@ class Subscription(Generic[T]):
 
     - The same iterator's next step, `ack`, and leaving the context normally consume the current
       message.
-    - Leaving by an exception, starting another iterator, and `fail` fail it. So do the unread
+    - Leaving by an exception, starting another loop, and `fail` fail it. So do the unread
       messages of a closed subscription.
 
     An exception that is caught inside the loop is invisible here, so call `fail` for it. A
-    cancelled read takes no message.
+    cancelled read takes no message, and the next read repeats an interrupted ``on_gap``.
     """
 
     def __init__(
@@ -62,6 +62,8 @@ class Subscription(Generic[T]):
         self._native: _native.Subscription | None = None
         # The iterator that returned the current message, or this object for `receive`.
         self._reader: object = None
+        # A gap whose handler has not returned, and that a cancelled read must not lose.
+        self._unhandled_gap: Gap | None = None
 
     async def __aenter__(self) -> Subscription[T]:
         if self._native is not None:
@@ -119,6 +121,8 @@ class Subscription(Generic[T]):
         while True:
             # If this step is interrupted after it has taken a message, the next one fails that.
             self._reader = None
+            if self._unhandled_gap is not None:
+                await self._handle_gap(self._unhandled_gap)
             task = current_task_id()
             if must_yield(task):
                 native.ack()
@@ -137,20 +141,27 @@ class Subscription(Generic[T]):
 
             source, plain, headers, topic = item
             if source is None:
-                gap = Gap(*plain)
-            else:
-                try:
-                    value = self._converter.from_plain(plain)
-                except Mismatch as mismatch:
-                    native.fail()
-                    gap = self._undecodable(source, mismatch)
-                else:
-                    message = Message(source, value, headers or _NO_HEADERS, topic or self._name)
-                    self._reader = reader
-                    return message
+                self._unhandled_gap = Gap(*plain)
+                continue
+            try:
+                value = self._converter.from_plain(plain)
+            except Mismatch as mismatch:
+                native.fail()
+                self._unhandled_gap = self._undecodable(source, mismatch)
+                continue
+            message = Message(source, value, headers or _NO_HEADERS, topic or self._name)
+            self._reader = reader
+            return message
+
+    async def _handle_gap(self, gap: Gap) -> None:
+        try:
             if self._on_gap is None:
                 raise GapError(gap)
             await call(self._on_gap, gap)
+        except Exception:
+            self._unhandled_gap = None
+            raise
+        self._unhandled_gap = None
 
     def _undecodable(self, source: _native.Address, mismatch: Mismatch) -> Gap:
         name = self._channel.name_of(source) or str(source)

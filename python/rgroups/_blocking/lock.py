@@ -163,7 +163,9 @@ class Lock:
         Raises:
             LockLostError: The lock was lost before the job ended. See also `acquire`.
         """
-        guard = acquire(self._native, self._membership, max_hold, timeout=timeout, is_job=True)
+        guard = acquire(
+            self._native, self._membership, max_hold, timeout=timeout, is_job=True
+        )
         return run_and_release(guard, job)
 
     def status(self, timeout: float = 10.0) -> LockStatus:

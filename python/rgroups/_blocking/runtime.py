@@ -6,6 +6,7 @@ replace them after this module is imported.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import select
 import sys
@@ -15,6 +16,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from .. import _native
+from .._errors import ForkError
 from .._native import PENDING
 from .._waiting import Deadline as Deadline
 from .._waiting import must_yield as must_yield
@@ -98,8 +100,12 @@ def spawn(function: Callable[[], None], name: str, on_end: Callable[[], None]) -
     def run() -> None:
         try:
             function()
+        except ForkError:
+            # A greenlet survives a fork, unlike a thread.
+            pass
         finally:
-            on_end()
+            with contextlib.suppress(ForkError):
+                on_end()
 
     threading.Thread(target=run, name=name, daemon=True).start()
 

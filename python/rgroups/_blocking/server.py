@@ -6,7 +6,7 @@ import threading
 from typing import Any
 
 from .. import _native
-from .._errors import ConfigError
+from .._errors import ConfigError, ForkError
 from .._membership import Membership
 from .._method import Caller, Method
 from .._serving import REJECTED, read_argument, send_error, send_result
@@ -58,7 +58,11 @@ class ThreadServer:
                 if self._idle_threads >= _MAX_IDLE_THREADS:
                     return
                 self._idle_threads += 1
-            event = wait(self.requests.next())
+            try:
+                event = wait(self.requests.next())
+            except ForkError:
+                # A greenlet survives a fork, unlike a thread.
+                return
             if not isinstance(event, tuple):
                 return
             with self._lock:

@@ -1,4 +1,4 @@
-//! A Rust member that shares typed topics, methods, a map and a lock with `test_core_rust.py`.
+//! A Rust member that shares typed topics, methods, a map and a lock with `tests/core/test_rust.py`.
 //!
 //! Its arguments are the cluster, the discovery URL and the key file. It leaves when its standard
 //! input ends.
