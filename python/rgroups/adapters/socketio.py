@@ -1,0 +1,177 @@
+"""Client managers for python-socketio, which connect the servers of a cluster.
+
+::
+
+    server = socketio.AsyncServer(client_manager=AsyncManager("shop"))
+    application = socketio.ASGIApp(server, on_shutdown=rgroups.adapters.asgi.shutdown)
+
+All servers share one topic. A server subscribes when its first client connects, so an idle one
+receives nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import threading
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+import socketio
+from socketio.async_pubsub_manager import AsyncPubSubManager
+
+from .. import Channel, DropOldest, Error, Gap, blocking
+from ._options import check_join_options
+from ._per_process import PerProcess
+
+__all__ = ["AsyncManager", "Manager"]
+
+_logger = logging.getLogger(__name__)
+
+_RETRY_DELAY = 1.0
+_TIMEOUT = 30.0
+"""How long a new client waits for the subscription, and an emit for flow control."""
+
+
+class _Base:
+    """The part of a manager that is the same for asyncio and threads."""
+
+    json: Any
+    server: Any
+
+    def __init__(
+        self,
+        cluster: str,
+        *,
+        channel: str = "socketio",
+        write_only: bool = False,
+        capacity: int = 10_000,
+        logger: logging.Logger | None = None,
+        json: Any = None,
+        **join_options: Any,
+    ) -> None:
+        check_join_options("the Socket.IO manager", join_options)
+        self._member = PerProcess(lambda: blocking.join(cluster, **join_options))
+        self._topic_name = f"socketio/{channel}"
+        self._overflow = DropOldest(capacity)
+        # The next class is the manager of python-socketio.
+        initialize: Any = super().__init__
+        initialize(channel=channel, write_only=write_only, logger=logger, json=json)
+
+    @property
+    def host_id(self) -> str:
+        # A server ignores messages with its own id, so forked workers must not share one.
+        return f"{self._host_id}-{os.getpid()}"
+
+    @host_id.setter
+    def host_id(self, value: str) -> None:
+        self._host_id = value
+
+    def _encode(self, message: dict[str, Any]) -> object:
+        # The arguments of a callback may contain bytes. Other messages may contain whatever the
+        # server's JSON module can encode.
+        if message["method"] == "callback":
+            return message
+        return self.json.dumps(message)
+
+    def _log_gap(self, gap: Gap) -> None:
+        _logger.warning("clients of this server may have missed events: %s", gap)
+
+    def _can_connect(self, eio_sid: str, is_subscribed: bool) -> bool:
+        if not is_subscribed:
+            _logger.error("refused a client: this server has not joined its cluster")
+            return False
+        # The client may have disconnected during the wait.
+        return eio_sid in self.server.environ
+
+
+class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
+    """The client manager of a ``socketio.AsyncServer``.
+
+    Args:
+        cluster: The name of the cluster.
+        channel: A name that separates applications in one cluster.
+        write_only: Whether the manager only emits, in a process without a server.
+        capacity: How many unread events a slow server keeps. It drops older ones with a warning,
+            and does not delay the other servers.
+        logger: As in python-socketio.
+        json: As in python-socketio.
+        join_options: Further arguments of `rgroups.join`, such as ``key_file``.
+    """
+
+    name = "rgroups"
+
+    def initialize(self) -> None:
+        self._subscribed = asyncio.Event()
+        super().initialize()
+
+    async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        # A client that connected before the subscription would miss events.
+        if not self.write_only and not self._subscribed.is_set():
+            try:
+                await asyncio.wait_for(self._subscribed.wait(), _TIMEOUT)
+            except asyncio.TimeoutError:
+                pass
+            if not self._can_connect(eio_sid, self._subscribed.is_set()):
+                return None
+        return await super().pre_connect(eio_sid, namespace)
+
+    async def _join(self) -> Channel:
+        member = self._member.peek() or await asyncio.to_thread(self._member.get)
+        return Channel.of(member)
+
+    async def _publish(self, data: dict[str, Any]) -> None:
+        encoded = self._encode(data)
+        topic = (await self._join()).topic(self._topic_name, echo=False)
+        await topic.publish(encoded, timeout=_TIMEOUT)
+
+    async def _listen(self) -> AsyncIterator[object]:
+        try:
+            topic = (await self._join()).topic(self._topic_name)
+            async with topic.subscribe(on_gap=self._log_gap, overflow=self._overflow) as messages:
+                self._subscribed.set()
+                async for message in messages:
+                    yield message.value
+        except Error:
+            # The caller logs the error, and tries again at once.
+            await asyncio.sleep(_RETRY_DELAY)
+            raise
+        # The channel closes when the process exits. Returning would be logged as an error.
+        await asyncio.Event().wait()
+
+
+class Manager(_Base, socketio.PubSubManager):  # type: ignore[misc]
+    """The client manager of a ``socketio.Server``. It has the arguments of `AsyncManager`."""
+
+    name = "rgroups"
+
+    @property
+    def _subscribed(self) -> threading.Event:
+        # Created on first use, after gevent has patched `threading`.
+        event: threading.Event = self.__dict__.setdefault("_event", threading.Event())
+        return event
+
+    def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        if not self.write_only and not self._subscribed.is_set():
+            if not self._can_connect(eio_sid, self._subscribed.wait(_TIMEOUT)):
+                return None
+        return super().pre_connect(eio_sid, namespace)
+
+    def _publish(self, data: dict[str, Any]) -> None:
+        encoded = self._encode(data)
+        topic = self._member.get().topic(self._topic_name, echo=False)
+        topic.publish(encoded, timeout=_TIMEOUT)
+
+    def _listen(self) -> Iterator[object]:
+        try:
+            topic = self._member.get().topic(self._topic_name)
+            with topic.subscribe(on_gap=self._log_gap, overflow=self._overflow) as messages:
+                self._subscribed.set()
+                for message in messages:
+                    yield message.value
+        except Error:
+            self.server.sleep(_RETRY_DELAY)
+            raise
+        # The channel closes when the process exits. Returning would be logged as an error.
+        threading.Event().wait()
