@@ -52,6 +52,25 @@ def test_counter_survives_the_recycling_of_all_workers(cluster: Cluster) -> None
     assert values == [*range(1, 13)]
 
 
+def test_relative_directory_survives_a_change_of_the_working_directory(cluster: Cluster) -> None:
+    holder = cluster.join_blocking(**cluster.voter)
+    assert holder.counter("ids", timeout=PATIENCE).increment() == 1
+    (cluster.directory / "elsewhere").mkdir()
+    successor = cluster.script(f"""
+        os.chdir({str(cluster.directory)!r})
+        channel = rgroups.blocking.join(CLUSTER, voters=1, data_dir="store", **OPTIONS)
+        os.chdir("elsewhere")
+        say("joined")
+        input()
+        say(channel.counter("ids", timeout={PATIENCE}).increment())
+    """)
+    successor.expect("joined")
+    holder.close(PATIENCE)
+    successor.proceed()
+    successor.expect("2")
+    successor.finish()
+
+
 async def test_map_operations(cluster: Cluster) -> None:
     stock = (await cluster.join(**cluster.voter)).map("stock", str, int, timeout=PATIENCE)
     assert await stock.replace("tea", 1) is None

@@ -268,6 +268,10 @@ impl Database {
     pub(super) fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a Write>) -> io::Result<()> {
         let directory = self.directory.clone();
         attempt("write to", directory.as_deref(), || {
+            // Writes to a deleted file succeed, but are lost at the next start.
+            if let Some(directory) = &directory {
+                fs::metadata(directory.join(FILE)).map_err(|error| format!("{FILE}: {error}"))?;
+            }
             let result = self.try_commit(writes.collect());
             match self.damage.get() {
                 Some(offset) => Err(damaged(&format!("the page at byte {offset}"))),

@@ -55,9 +55,15 @@ impl Extension for StoreSettings {
         {
             replica.medium = Medium::Simulated(host.disk(path));
         }
-        if let Some(replica) = &config.replica
-            && let Medium::Directory(path) = &replica.medium
+        if let Some(replica) = &mut config.replica
+            && let Medium::Directory(path) = &mut replica.medium
         {
+            // The directory is opened again after a failure and at a takeover, when the process may
+            // have another working directory.
+            *path = std::path::absolute(&*path).map_err(|error| ConnectError::Store {
+                cluster: owner.shared.cluster.clone(),
+                reason: format!("cannot use the data directory {path:?}: {error}"),
+            })?;
             for file in LOCKED_FILES {
                 crate::process::unshare_file(&path.join(file));
             }
@@ -116,7 +122,8 @@ impl ChannelBuilder {
     ///
     /// A write is then acknowledged once a majority of the voters has synced it, and the store survives
     /// the restart of all members. Each replica needs its own directory, which must never be copied.
-    /// The worker processes of one host use [`Self::shared_data_dir`] instead.
+    /// The worker processes of one host use [`Self::shared_data_dir`] instead. A relative path is resolved
+    /// once, by the join.
     pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
         self.with_replica(|replica| {
             replica.medium = Medium::Directory(path.into());

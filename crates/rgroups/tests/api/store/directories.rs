@@ -67,6 +67,19 @@ async fn directory_is_created_and_keeps_the_store() {
 }
 
 #[tokio::test]
+async fn deleted_directory_acknowledges_no_write() {
+    let directory = Directory::new("deleted");
+    let channel = open(&directory.0, "test").await.unwrap();
+    write(&channel, 1, 1).await;
+    std::fs::remove_dir_all(&directory.0).unwrap();
+    let counter = channel.counter("c").timeout(std::time::Duration::from_secs(1));
+    counter.increment().await.expect_err("the write cannot become durable");
+    until(|| role(&channel) == StoreRole::Failed).await;
+    assert!(!directory.0.exists());
+    channel.kill();
+}
+
+#[tokio::test]
 async fn directory_in_use_is_refused() {
     let directory = Directory::new("locked");
     let first = open(&directory.0, "test").await.unwrap();
