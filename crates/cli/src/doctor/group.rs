@@ -44,9 +44,16 @@ pub(super) fn observe(
     };
     let views =
         rgroups::block_on(observer.views(a.listen.max(RESPONSE_TIMEOUT))).unwrap_or_default();
-    let found = if is_encrypted { "authenticated the members of" } else { "found" };
+    let found = if is_encrypted { "authenticated members of" } else { "found" };
     for view in &views {
         findings.add(Finding::new(Kind::Ok, "discovery", format!("{found} view {view}")));
+        let coordinator = view.view().coordinator();
+        if !views.iter().flat_map(ObservedView::respondents).any(|member| member == coordinator) {
+            let name = view.name_of(coordinator).map_or_else(|| coordinator.to_string(), printable);
+            let text = format!("the coordinator {name} does not respond, so this host cannot join");
+            let remedy = "if this lasts, check the firewall and the routes between the two hosts";
+            findings.add(Finding::new(Kind::Warn, "groups", text).remedy(remedy));
+        }
         if let Some(difference) = view.stack_difference(config, cluster) {
             let text = format!("view {view} would reject this stack: {}", printable(&difference));
             let remedy =

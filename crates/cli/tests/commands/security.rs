@@ -106,7 +106,7 @@ fn doctor_names_a_wrong_or_missing_key() {
             (output.code, output.stdout.join("\n"))
         };
         for (key, code, expected) in [
-            (&["--key-file", &right][..], 0, "authenticated the members of view [A|0] (1) [A]"),
+            (&["--key-file", &right][..], 0, "authenticated members of view [A|0] (1) [A]"),
             (&["--key-file", &wrong], 6, "cluster key"),
             (&[], 6, "this member has n"),
         ] {

@@ -92,9 +92,11 @@ impl AddressCheck {
         {
             return Some("its interface was replaced, so it receives no IP multicast".to_owned());
         }
-        // An address works if another member has reached it.
+        // An address works if another member has reached it. On loopback, that member may only have
+        // made the same choice.
+        let is_reached = group.members().len() > 1 && !self.local.ip().is_loopback();
         let is_listed = listed.iter().any(|at| at.ip() == group.physical.ip());
-        if group.members().len() > 1 || is_listed {
+        if is_reached || is_listed {
             return None;
         }
         let better = self.config.better_bind_choice(&self.choice, listed)?;

@@ -34,6 +34,9 @@ struct Link {
     pinged_at: Option<Time>,
     /// When the first direct ping was sent that has no answer.
     unanswered_since: Option<Time>,
+    /// When a ping was last answered, directly or not. Other datagrams of the peer say nothing about
+    /// `via`, because the peer chooses its own relay.
+    answered_at: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -141,6 +144,7 @@ impl Network {
                 self.transmit_via(from, via, &Frame::Pong(self.peers.own().clone()));
             }
             Frame::Pong(presence) => {
+                link.answered_at = Some(now);
                 if via.is_none() {
                     link.unanswered_since = None;
                     link.via = None;
@@ -214,9 +218,9 @@ impl Network {
             }
             link.pinged_at = Some(now);
             let unanswered_for = now - *link.unanswered_since.get_or_insert(now);
-            let is_quiet = self.peers.quiet_for(member, now).is_none_or(|q| q > self.silence / 2);
+            let is_unanswered = link.answered_at.is_none_or(|at| now > at + self.silence / 2);
             let mut via = link.via;
-            if unanswered_for >= self.ping_interval && (link.via.is_none() || is_quiet) {
+            if unanswered_for >= self.ping_interval && (link.via.is_none() || is_unanswered) {
                 self.relay_turn += 1;
                 let others: Vec<Uuid> = relays.iter().copied().filter(|r| *r != member).collect();
                 via = others.get(self.relay_turn % others.len().max(1)).copied();

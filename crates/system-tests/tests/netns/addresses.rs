@@ -10,6 +10,9 @@ crate::tests![
     node_exits_when_discovery_lists_another_address_of_its_host,
     joiner_waits_while_its_host_refuses_all_connections,
     observer_needs_only_the_ports_of_members,
+    nodes_that_share_loopback_exit_when_their_host_gets_an_address,
+    multicast_finds_a_coordinator_that_has_joined_through_a_seed,
+    doctor_names_a_coordinator_that_its_host_cannot_reach,
 ];
 
 /// Exceeds two address checks and the node's next look at its health.
@@ -49,6 +52,49 @@ fn node_exits_when_its_interface_is_replaced() {
     world.ip(1, "link set far up");
     world.ip(1, "addr add 10.77.0.1/24 dev eth0");
     assert_exits_for_its_address(node, "its interface was replaced");
+}
+
+fn nodes_that_share_loopback_exit_when_their_host_gets_an_address() {
+    let world = Testbed::new("tcp");
+    world.ip(1, "addr flush dev eth0");
+    let nodes = [start_node(&world, 1, &[]), start_node(&world, 1, &[])];
+    let mut other = world.start(1, &["recv", "demo"]);
+    other.find(GROUP_FORMATION_TIMEOUT, |v| v["members"].as_array().is_some_and(|m| m.len() == 3));
+    world.ip(1, "addr add 10.77.0.1/24 dev eth0");
+    for node in nodes {
+        assert_exits_for_its_address(node, "10.77.0.1 ");
+    }
+}
+
+/// A member with seeds does not listen to the multicasts of discovery.
+fn multicast_finds_a_coordinator_that_has_joined_through_a_seed() {
+    let world = Testbed::new("tcp");
+    let mut a = world.start(1, &["recv", "demo", "-n", "A", "--hosts", "10.77.0.2:7800"]);
+    await_view(&mut a, &["A"]);
+    let mut b = world.start(2, &["recv", "demo", "-n", "B"]);
+    await_view(&mut a, &["A", "B"]);
+    await_view(&mut b, &["A", "B"]);
+    let mut c = world.start(3, &["recv", "demo", "-n", "C"]);
+    await_view(&mut c, &["A", "B", "C"]);
+    let ended = world.start(4, &["status", "demo"]).wait(GROUP_FORMATION_TIMEOUT);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+fn doctor_names_a_coordinator_that_its_host_cannot_reach() {
+    let world = Testbed::new("tcp");
+    let mut a = world.start(1, &["recv", "demo", "-n", "A"]);
+    await_view(&mut a, &["A"]);
+    let mut b = world.start(2, &["recv", "demo", "-n", "B"]);
+    await_view(&mut b, &["A", "B"]);
+    let names_coordinator = || {
+        let ended = world.start(3, &["doctor", "--cluster", "demo"]).wait(GROUP_FORMATION_TIMEOUT);
+        format!("{ended:?}").contains("the coordinator A does not respond")
+    };
+    assert!(!names_coordinator());
+    world.nft(3, "add table ip wall");
+    world.nft(3, "add chain ip wall in { type filter hook input priority 0 ; }");
+    world.nft(3, "add rule ip wall in ip saddr 10.77.0.1 drop");
+    assert!(names_coordinator());
 }
 
 fn node_exits_when_discovery_lists_another_address_of_its_host() {

@@ -75,7 +75,8 @@ impl Discovery {
     /// itself, so the seeds and the wanted members are asked too.
     pub(super) fn ask_for(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         self.ask_seeds(wanted, cx);
-        if self.requests_reach_all() {
+        let may_need_unicast = wanted.is_some() && self.may_miss_members();
+        if self.requests_reach_all() && !may_need_unicast {
             return;
         }
         let group = cx.group();
@@ -167,7 +168,7 @@ impl Discovery {
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
         }
         if wanted.is_none()
-            && !is_multicast
+            && (!is_multicast || self.may_miss_members() && self.role == Role::Server)
             && let Some(hint) = self.hint_for(to, cx)
         {
             // The record does not name a coordinator, so the joiner asks that member directly.

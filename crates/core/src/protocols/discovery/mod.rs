@@ -412,6 +412,12 @@ impl Discovery {
         !matches!(self.kind, DiscoveryKind::TcpPing(_))
     }
 
+    /// Returns whether a member with another discovery protocol would not get this layer's multicasts,
+    /// because they have a socket of their own.
+    fn may_miss_members(&self) -> bool {
+        matches!(self.kind, DiscoveryKind::Mping(_))
+    }
+
     fn respond_later(&mut self, src: Uuid, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         if self.requesters.is_empty() {
             cx.arm(RESPOND, cx.now + JOINER_RESPONSE_DELAY);

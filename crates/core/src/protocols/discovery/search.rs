@@ -94,6 +94,9 @@ impl Discovery {
         let multicasts = self.requests_reach_all();
         let founder = self.recent_joiners(cx).next().filter(|m| *m < cx.local());
         self.await_handshakes(cx);
+        if self.may_miss_members() {
+            self.ask_silent_coordinators(cx);
+        }
         let Some(search) = &mut self.search else { return };
         // Unauthenticated requests reveal no joiner, so one that starts later must be asked.
         if multicasts && search.responded && !cx.group().has_untrusted_sockets {
@@ -118,6 +121,18 @@ impl Discovery {
         self.ask_further_seeds(new, cx);
         if let Some(founder) = founder {
             self.follow_hint(founder, cx);
+        }
+    }
+
+    /// Asks the coordinators that other members have named, and that have not responded to the multicast.
+    fn ask_silent_coordinators(&mut self, cx: &mut Cx<'_>) {
+        let Some(search) = &self.search else { return };
+        let hinted = search.found.values().filter(|found| found.server && !found.first_hand);
+        let silent: Vec<Uuid> = hinted.map(|found| found.member).take(MAX_HINTS).collect();
+        let wanted = search.wanted.clone();
+        for member in silent {
+            self.request(Recipient::Member(member), wanted.as_deref(), true, cx);
+            cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / TICKS);
         }
     }
 

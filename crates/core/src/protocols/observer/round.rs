@@ -114,8 +114,8 @@ impl Round {
         self.settle_ticks += u32::from(!self.views.is_empty());
         let (awaited, unnamed) = (self.awaited(), self.unnamed(cx));
         let undiscovered = self.undiscovered();
-        let is_complete =
-            awaited.is_empty() && unnamed.is_empty() && self.has_leaders() && self.has_reports();
+        let has_all_members = awaited.is_empty() && unnamed.is_empty() && undiscovered.is_empty();
+        let is_complete = has_all_members && self.has_leaders() && self.has_reports();
         let enough_ticks = if is_complete { MIN_SETTLE_TICKS } else { MAX_SETTLE_TICKS };
         if self.settle_ticks >= enough_ticks || cx.now >= self.deadline {
             let result = match cx.ask_below(|reply| Query::SearchStatus(reply)) {
@@ -185,7 +185,10 @@ impl Round {
     /// Returns members of the reported views that must be asked, but have not responded to discovery.
     fn undiscovered(&self) -> Vec<Uuid> {
         let lacks_leader = !self.has_leaders();
-        let is_needed = |m: &Uuid| self.request.reports || lacks_leader && is_store_replica(*m);
+        let is_needed = |m: &Uuid| {
+            let is_coordinator = self.views.values().any(|view| view.members.first() == Some(m));
+            self.request.reports || is_coordinator || lacks_leader && is_store_replica(*m)
+        };
         let missing = self.listed().into_iter().filter(|m| !self.members.contains_key(m));
         missing.filter(is_needed).take(MAX_WANTED).collect()
     }

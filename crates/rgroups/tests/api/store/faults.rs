@@ -32,6 +32,25 @@ fn one_broken_link_does_not_stop_writes() {
     }
 }
 
+/// The two ends of the link choose their relays independently, so one may go on hearing the other.
+#[test]
+fn relay_that_stops_is_replaced() {
+    for stopped in 2..5 {
+        simulate(async |net| {
+            let nodes: [Node; 5] = replicas(&net, durable).await;
+            nodes[0].set_voters(5).await.unwrap();
+            until(|| nodes.iter().all(|node| has_voters(node, 5))).await;
+            net.partition([&nodes[0].host], [&nodes[1].host]);
+            sleep(secs(5)).await;
+            nodes[stopped].host.crash();
+            sleep(secs(5)).await;
+            for node in &nodes[..2] {
+                node.counter("c").timeout(secs(3)).increment().await.unwrap();
+            }
+        });
+    }
+}
+
 /// Reads and renewals wait for a heartbeat, which is not retransmitted.
 #[test]
 fn lost_heartbeats_neither_stop_reads_nor_end_locks() {

@@ -575,3 +575,16 @@ fn only_authenticated_requests_are_joiners() {
         assert_eq!(found(&s), [(Purpose::Join, joiners.to_vec())]);
     }
 }
+
+#[test]
+fn mping_joiner_asks_a_coordinator_that_misses_its_multicast() {
+    let mut s = member(1, Discovery::new(MpingConfig::default()));
+    join(&mut s);
+    let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
+    let with_hint = [data(3, true, false), data(2, true, false)];
+    s.arrive(3, message(wire::ProtId::MPING, header, &with_hint));
+    assert_eq!(sent(&mut s), [], "the coordinator's own response may be on its way");
+    s.run(MpingConfig::default().join_wait / 8 + ms(1));
+    let recipients: Vec<_> = sent(&mut s).into_iter().map(|(.., to)| to).collect();
+    assert_eq!(recipients, [Some(id(2).into())]);
+}
