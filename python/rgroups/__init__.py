@@ -43,6 +43,7 @@ from ._errors import (
     StoreError,
     StoreTimeoutError,
     UnacknowledgedError,
+    WaitTimeoutError,
 )
 from ._membership import close_all
 from ._method import Caller, Method, method
@@ -121,6 +122,7 @@ __all__ = [
     "UnacknowledgedError",
     "Versioned",
     "View",
+    "WaitTimeoutError",
     "close_all",
     "join",
     "method",

@@ -8,8 +8,25 @@ if TYPE_CHECKING:
     from ._types import Gap, Outcome
 
 
+_PYTHON_TERMS = {
+    "CallOptions::wait": "wait_for",
+    "Channel::shutdown": "Channel.close",
+    "ChannelBuilder::voters": "voters and data_dir",
+    "LockGuard::lost": "LockGuard.wait_lost",
+    "Method::limit": "the method's limit",
+    "each replica its own writable directory": "each host and cluster its own writable directory",
+}
+
+
+def _in_python_terms(text: str) -> str:
+    """Replaces the parts of the library's advice that apply only to Rust."""
+    for rust, python in _PYTHON_TERMS.items():
+        text = text.replace(rust, python)
+    return text
+
+
 class Error(Exception):
-    """The base class of all errors of rgroups.
+    """The base class of the errors of rgroups. An invalid argument raises a built-in exception.
 
     Attributes:
         code: The stable code of the cause, such as ``"RG0803"``, if it has one.
@@ -25,9 +42,9 @@ class Error(Exception):
         hint: str | None = None,
         may_have_applied: bool = False,
     ) -> None:
-        super().__init__(message)
+        super().__init__(_in_python_terms(message))
         self.code = code
-        self.hint = hint
+        self.hint = None if hint is None else _in_python_terms(hint)
         self.may_have_applied = may_have_applied
 
     def __str__(self) -> str:
@@ -63,6 +80,10 @@ class CloseError(Error):
 
 class ClosedError(Error):
     """The channel, subscription or stream is closed."""
+
+
+class WaitTimeoutError(Error, TimeoutError):
+    """A publish, a read or another local wait did not complete within its ``timeout``."""
 
 
 class ForkError(Error, RuntimeError):

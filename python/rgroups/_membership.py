@@ -24,6 +24,10 @@ class Membership:
     stall_timeout: float | None
     requests: list[_native.Requests]
 
+    def is_serving(self) -> bool:
+        """Returns whether `end` is yet to be called, in the process that has joined."""
+        return self in _open
+
     def end(self) -> None:
         """Stops the servers of a member that has left."""
         _open.discard(self)

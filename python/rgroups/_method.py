@@ -125,8 +125,8 @@ class Method(Generic[A, T]):
     def with_handler(self, handler: Callable[[Caller, A], Awaitable[T] | T]) -> Method[A, T]:
         """Returns this method with a handler, to be passed to ``join`` in ``serve``.
 
-        An ``async def`` handler runs as a task on the event loop that has joined. A ``def``
-        handler runs on a thread.
+        An ``async def`` handler runs as a task on the event loop that has joined, and on a private
+        one once that is closed. A ``def`` handler runs on a thread.
         """
         served = copy.copy(self)
         served._handler = handler

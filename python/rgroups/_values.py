@@ -59,6 +59,8 @@ class Converter(NamedTuple):
             return self.to_plain(value)
         except Mismatch as mismatch:
             raise EncodeError(f"failed to encode {what}: {mismatch}") from None
+        except RecursionError:
+            raise EncodeError(f"failed to encode {what}: it is nested too deeply") from None
 
     def decode(self, plain: object, what: str, may_have_applied: bool = False) -> Any:
         """Returns the value with the plain form `plain`, which an error describes as `what`."""
@@ -419,10 +421,9 @@ def _fields(declared: Any) -> list[_Field]:
         return [_Field(name, converter(hint), name in required) for name, hint in hints.items()]
     fields = []
     for field in dataclasses.fields(declared):
-        if field.init:
-            missing = dataclasses.MISSING
-            is_required = field.default is missing and field.default_factory is missing
-            fields.append(_Field(field.name, converter(hints[field.name]), is_required))
+        missing = dataclasses.MISSING
+        is_required = field.init and field.default is missing and field.default_factory is missing
+        fields.append(_Field(field.name, converter(hints[field.name]), is_required))
     return fields
 
 
@@ -431,6 +432,8 @@ def _record(declared: Any) -> Converter:
     name = declared.__name__
     is_dict = typing.is_typeddict(declared)
     fields: list[_Field] | None = None
+    attributes = [] if is_dict else [field.name for field in dataclasses.fields(declared)]
+    set_later = [] if is_dict else [f.name for f in dataclasses.fields(declared) if not f.init]
 
     def convert_fields(source: Any, is_encoding: bool) -> dict[str, Any]:
         converted = {}
@@ -452,20 +455,22 @@ def _record(declared: Any) -> Converter:
         if not isinstance(value, dict if is_dict else declared):
             raise Mismatch(name, value)
         if not is_dict:
-            value = {
-                field.name: getattr(value, field.name) for field in dataclasses.fields(declared)
-            }
+            value = {each: getattr(value, each) for each in attributes if hasattr(value, each)}
         return convert_fields(value, is_encoding=True)
 
     def from_plain(plain: Any) -> Any:
         if not isinstance(plain, dict):
             raise Mismatch(name, plain)
+        arguments = convert_fields(plain, is_encoding=False)
+        later = {each: arguments.pop(each) for each in set_later if each in arguments}
         try:
-            return declared(**convert_fields(plain, is_encoding=False))
-        except Mismatch:
-            raise
+            value = declared(**arguments)
         except Exception as error:
             raise Mismatch(name, plain, f", which it refuses with {error!r}") from error
+        for attribute, content in later.items():
+            # The class may be frozen.
+            object.__setattr__(value, attribute, content)
+        return value
 
     # A record may contain itself, so it is registered before its fields are resolved.
     record = _record_converters[declared] = Converter(name, to_plain, from_plain)

@@ -6,6 +6,7 @@ import socket
 import time
 
 from . import _native
+from ._errors import WaitTimeoutError
 
 _BUDGET = 128
 """The number of operations in a row after which a task yields, although none had to wait."""
@@ -46,16 +47,16 @@ class Deadline:
     __slots__ = ("_end",)
 
     def __init__(self, timeout: float) -> None:
-        if not timeout >= 0:
-            raise ValueError(f"the timeout is {timeout}: expected seconds, at least 0")
+        if not (isinstance(timeout, (int, float)) and timeout >= 0):
+            raise ValueError(f"the timeout is {timeout!r}: expected seconds, at least 0")
         self._end = time.monotonic() + timeout
 
     def remaining(self) -> float:
         return max(0.0, self._end - time.monotonic())
 
     def check(self) -> float:
-        """Returns the remaining seconds, or raises `TimeoutError` if there are none."""
+        """Returns the remaining seconds, or raises `WaitTimeoutError` if there are none."""
         remaining = self.remaining()
         if remaining == 0:
-            raise TimeoutError("the operation did not complete within its timeout")
+            raise WaitTimeoutError("the operation did not complete within its timeout")
         return remaining

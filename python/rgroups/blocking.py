@@ -39,6 +39,7 @@ from ._errors import (
     StoreError,
     StoreTimeoutError,
     UnacknowledgedError,
+    WaitTimeoutError,
 )
 from ._membership import close_all
 from ._method import Caller, Method, method
@@ -116,6 +117,7 @@ __all__ = [
     "UnacknowledgedError",
     "Versioned",
     "View",
+    "WaitTimeoutError",
     "close_all",
     "join",
     "method",

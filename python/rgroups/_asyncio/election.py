@@ -87,6 +87,8 @@ class Campaign:
         job: Callable[[LockGuard], Awaitable[object]],
         max_hold: float | None,
     ) -> None:
+        if not callable(job):
+            raise TypeError(f"the job is {job!r}: expected a function that takes the guard")
         if max_hold is not None and not max_hold > 0:
             raise ValueError(f"max_hold is {max_hold}: expected a positive number or None")
         self._election = election
@@ -110,7 +112,7 @@ class Campaign:
         The leadership passes on only after the job has ended.
 
         Raises:
-            TimeoutError: The job was still running after `timeout`.
+            WaitTimeoutError: The job was still running after `timeout`.
         """
         self._resigned.set()
         await wait(self._ended.wait(), timeout)

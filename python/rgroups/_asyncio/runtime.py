@@ -98,6 +98,7 @@ async def yield_now() -> None:
 async def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
     """Polls an operation until it completes. Cancellation and a timeout drop it at once."""
     try:
+        deadline = None if timeout is None else Deadline(timeout)
         task = id(asyncio.current_task())
         # Yielding after the poll could lose a result to a cancellation.
         if must_yield(task):
@@ -108,7 +109,6 @@ async def wait(operation: _native.Operation[T], timeout: float | None = None) ->
 
         note_suspension()
         loop = asyncio.get_running_loop()
-        deadline = None if timeout is None else Deadline(timeout)
         while result is PENDING:
             remaining = None if deadline is None else deadline.check()
             waiter = _waiters.get(loop) or _add_waiter(loop)
@@ -170,21 +170,36 @@ async def run_while_held(guard: _native.Guard, start: Callable[[], Awaitable[T]]
     job = _GuardedJob(guard, start)
     task = asyncio.ensure_future(job.run())
     watcher = asyncio.ensure_future(job.cancel_on_loss(task))
+    ended = _TaskEnd(task)
     try:
-        # Cancelling this task cancels the job, and still waits for its end.
-        return await task
-    except asyncio.CancelledError:
-        if job.is_cancelled_by_loss and not _is_being_cancelled():
-            guard.check()
-        raise
+        await ended
     finally:
         watcher.cancel()
+    try:
+        result = task.result()
+    except asyncio.CancelledError as error:
+        if ended.was_cancelled:
+            raise
+        guard.check()
+        # Passing this on would silently end the task that runs the job.
+        raise RuntimeError("the job raised CancelledError, but was not cancelled") from error
+    if ended.was_cancelled:
+        raise asyncio.CancelledError
+    return result
 
 
-def _is_being_cancelled() -> bool:
-    # Python 3.10 lacks this method.
-    cancelling = getattr(asyncio.current_task(), "cancelling", None)
-    return cancelling is not None and cancelling() > 0
+class _TaskEnd(asyncio.Future[None]):
+    """Completes with a task. A cancellation is recorded, and passed on to that task."""
+
+    def __init__(self, task: asyncio.Future[Any]) -> None:
+        super().__init__()
+        self._task = task
+        self.was_cancelled = False
+        task.add_done_callback(lambda _: self.set_result(None))
+
+    def cancel(self, msg: Any = None) -> bool:
+        self.was_cancelled = True
+        return self._task.cancel(msg)
 
 
 class _GuardedJob(Generic[T]):
@@ -193,7 +208,7 @@ class _GuardedJob(Generic[T]):
     def __init__(self, guard: _native.Guard, start: Callable[[], Awaitable[T]]) -> None:
         self._guard = guard
         self._start = start
-        self.is_cancelled_by_loss = False
+        self._is_cancelled_by_loss = False
 
     async def run(self) -> T:
         job = self._start()
@@ -203,8 +218,8 @@ class _GuardedJob(Generic[T]):
 
     async def cancel_on_loss(self, task: asyncio.Future[T]) -> None:
         await wait(self._guard.lost())
-        if not self.is_cancelled_by_loss:
-            self.is_cancelled_by_loss = True
+        if not self._is_cancelled_by_loss:
+            self._is_cancelled_by_loss = True
             task.cancel()
 
     @types.coroutine
@@ -224,8 +239,8 @@ class _GuardedJob(Generic[T]):
                 error = thrown
                 if isinstance(thrown, (GeneratorExit, asyncio.CancelledError)):
                     continue
-            if not self.is_cancelled_by_loss and self._guard.is_lost():
-                self.is_cancelled_by_loss = True
+            if not self._is_cancelled_by_loss and self._guard.is_lost():
+                self._is_cancelled_by_loss = True
                 error = asyncio.CancelledError()
 
 

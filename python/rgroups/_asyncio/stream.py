@@ -27,7 +27,7 @@ class Stream(Generic[T]):
         """Returns the next item.
 
         Raises:
-            TimeoutError: There was none within `timeout`.
+            WaitTimeoutError: There was none within `timeout`.
             ClosedError: The stream or its channel is closed.
         """
         return self._convert(await wait(self._native.next(), timeout))

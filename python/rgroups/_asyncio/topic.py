@@ -45,7 +45,7 @@ class Topic(Generic[T]):
             EncodeError: The value has another type.
             PublishError: The message was refused.
             ClosedError: The channel is closed.
-            TimeoutError: The subscribers did not catch up within `timeout`.
+            WaitTimeoutError: The subscribers did not catch up within `timeout`.
         """
         plain = self._converter.encode(value, self._what)
         await wait(self._native.publish(plain, dict(headers) if headers else None), timeout)

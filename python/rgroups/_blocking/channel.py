@@ -107,6 +107,8 @@ def join(
         )
     if stall_timeout is not None and not stall_timeout > 0:
         raise ConfigError(f"stall_timeout is {stall_timeout}: expected a positive number or None")
+    if bind_port is not None and bind_port not in range(65_536):
+        raise ConfigError(f"bind_port is {bind_port!r}: expected an int from 0 to 65535")
     options = {
         "name": name,
         "role": role,
@@ -283,7 +285,7 @@ class Channel:
             EncodeError: The argument has another type.
             DecodeError: The result has another type.
         """
-        plain = method._argument.encode(argument, "the RPC argument")
+        plain = _argument(method, argument)
         call = self._native.call(member, method._native, plain, timeout, _copy(headers))
         return _result(method, wait(call))
 
@@ -300,7 +302,7 @@ class Channel:
         If there is none, the call waits for one until the timeout. A request that certainly did
         not run is sent to another member.
         """
-        plain = method._argument.encode(argument, "the RPC argument")
+        plain = _argument(method, argument)
         call = self._native.call(None, method._native, plain, timeout, _copy(headers))
         return _result(method, wait(call))
 
@@ -325,7 +327,7 @@ class Channel:
         Raises:
             RpcError: The request was not sent. The errors of single targets are in the result.
         """
-        plain = method._argument.encode(argument, "the RPC argument")
+        plain = _argument(method, argument)
         targets = None if members is None else list(members)
         call = self._native.call_many(
             targets, role, method._native, plain, wait_for, timeout, _copy(headers)
@@ -426,6 +428,12 @@ class Channel:
 
 def _copy(headers: Mapping[str, str] | None) -> dict[str, str] | None:
     return dict(headers) if headers else None
+
+
+def _argument(method: Method[A, T], argument: A) -> Any:
+    if not isinstance(method, Method):
+        raise TypeError(f"the method is {method!r}: expected an rgroups.Method")
+    return method._argument.encode(argument, "the RPC argument")
 
 
 def _result(method: Method[A, T], response: tuple[bool, Any]) -> T:

@@ -93,7 +93,10 @@ class Map(Generic[K, V]):
         return self._previous(key, wait(self._native.put(self._key(key), self._value(value))))
 
     def put_if_absent(self, key: K, value: V) -> V | None:
-        """Sets the value of `key` if it is absent. Returns the existing value, if there is one."""
+        """Sets the value of `key` if it is absent. Returns the existing value, if there is one.
+
+        If None is a valid value, only `get_versioned` tells it from an absent one.
+        """
         writing = self._native.put_if_absent(self._key(key), self._value(value))
         return self._previous(key, wait(writing))
 

@@ -51,6 +51,7 @@ def yield_now() -> None:
 def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
     """Polls an operation until it completes. An interruption and a timeout drop it at once."""
     try:
+        deadline = None if timeout is None else Deadline(timeout)
         task = current_task_id()
         if must_yield(task):
             yield_now()
@@ -59,7 +60,6 @@ def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
             return result
 
         note_suspension()
-        deadline = None if timeout is None else Deadline(timeout)
         try:
             waiter = _idle_waiters.pop()
         except IndexError:

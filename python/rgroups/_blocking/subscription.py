@@ -54,6 +54,8 @@ class Subscription(Generic[T]):
     ) -> None:
         if not isinstance(overflow, (DropOldest, CutOff, types.NoneType)):
             raise TypeError(f"overflow is {overflow!r}: expected DropOldest, CutOff or None")
+        if on_gap is not None and not callable(on_gap):
+            raise TypeError(f"on_gap is {on_gap!r}: expected a function or None")
         self._channel = channel
         self._name = name
         self._is_prefix = is_prefix
@@ -90,7 +92,7 @@ class Subscription(Generic[T]):
         """Consumes the message of the previous call, and returns the next one.
 
         Raises:
-            TimeoutError: No message arrived within `timeout`.
+            WaitTimeoutError: No message arrived within `timeout`.
             GapError: Messages may be missing, and there is no ``on_gap``. Reading can continue.
             ClosedError: The subscription or its channel is closed.
         """

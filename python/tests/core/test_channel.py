@@ -53,6 +53,7 @@ async def test_closed_channel_is_not_live_and_refuses_operations(cluster: Cluste
     [
         ({"voters": 3}, "voters and data_dir must be given together"),
         ({"bind_addr": "here"}, "expected an IP address"),
+        ({"bind_port": 70_000}, "from 0 to 65535"),
         ({"bind_addr": None}, "pass key_file"),
         ({"seeds": "localhost:7800"}, "expected a list of strings"),
         ({"seeds": ["localhost:7800"]}, "exclude each other"),

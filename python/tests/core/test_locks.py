@@ -175,6 +175,23 @@ async def test_leadership_passes_on_only_after_the_job_has_ended(cluster: Cluste
     await at_c.resign(PATIENCE)
 
 
+async def test_job_that_leaks_a_cancellation_does_not_end_its_campaign(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    terms = []
+
+    async def job(guard: rgroups.LockGuard) -> None:
+        terms.append(guard.token)
+        helper = asyncio.create_task(asyncio.sleep(PATIENCE))
+        helper.cancel()
+        await helper
+
+    campaign = (await cluster.join(**cluster.voter)).election("cron").while_leader(job)
+    await until(lambda: len(terms) >= 2)
+    await campaign.resign(PATIENCE)
+    assert "the job raised CancelledError" in caplog.text
+
+
 def test_blocking_job_is_repeated_after_a_failure_and_a_loss(
     cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -157,7 +157,9 @@ async def test_close_lets_a_running_handler_finish(cluster: Cluster) -> None:
     assert await call == "done"
 
 
-def test_call_fails_at_once_if_the_loop_of_its_handler_has_ended(cluster: Cluster) -> None:
+def test_method_is_still_served_after_the_loop_that_joined_has_ended(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
     channel = rgroups.blocking.Channel.of(asyncio.run(cluster.join(serve=[take])))
-    with pytest.raises(rgroups.RemoteError, match="event loop"):
-        channel.call(channel.address, take, Order("tea", 1), timeout=PATIENCE)
+    assert channel.call_any(take, Order("tea", 1), timeout=PATIENCE) == 100
+    assert "private loop" in caplog.text

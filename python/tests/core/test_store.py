@@ -28,6 +28,12 @@ async def test_operation_without_voters_times_out_unapplied(cluster: Cluster) ->
     assert isinstance(raised.value, TimeoutError)
 
 
+async def test_advice_names_python_arguments(cluster: Cluster) -> None:
+    channel = await cluster.join(store_client=True)
+    with pytest.raises(rgroups.StoreTimeoutError, match="voters and data_dir"):
+        await channel.counter("orders", timeout=0.2).get()
+
+
 async def test_counter_operations(cluster: Cluster) -> None:
     counter = (await cluster.join(**cluster.voter)).counter("orders", initial=10, timeout=PATIENCE)
     values = await asyncio.gather(*(counter.increment() for _ in range(100)))

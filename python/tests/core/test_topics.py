@@ -36,6 +36,12 @@ async def test_subscription_is_iterable_only_after_it_was_entered(cluster: Clust
             pass
 
 
+@pytest.mark.parametrize("timeout", [-1, float("nan"), "5"])
+async def test_invalid_timeout_is_refused_without_a_wait(cluster: Cluster, timeout: float) -> None:
+    with pytest.raises(ValueError, match="expected seconds"):
+        await (await cluster.join()).topic("news").publish(1, timeout=timeout)
+
+
 async def test_iteration_ends_when_the_subscription_or_the_channel_closes(cluster: Cluster) -> None:
     async def read_all(messages: rgroups.Subscription[int]) -> list[object]:
         return [message async for message in messages]
@@ -188,7 +194,7 @@ async def test_gap_raises_without_a_callback_and_reading_can_continue(cluster: C
 
         await channel.topic("jobs", int).publish(2)
         assert (await messages.receive(PATIENCE)).value == 2
-        with pytest.raises(TimeoutError):
+        with pytest.raises(rgroups.WaitTimeoutError):
             await messages.receive(0.01)
 
 

@@ -100,6 +100,16 @@ def test_value_has_the_form_of_its_rust_counterpart(
     assert decode(declared, plain) == value
 
 
+def test_field_without_a_parameter_is_kept() -> None:
+    @dataclass
+    class Visit:
+        count: int = field(init=False, default=0)
+
+    visit = Visit()
+    visit.count = 5
+    assert decode(Visit, _native.decode(encode(Visit, visit))) == visit
+
+
 def test_decoding_tolerates_other_versions_of_a_type() -> None:
     assert decode(Tree, {"colour": "red"}) == Tree(None, [])
     assert decode(bytes, [1, 255]) == b"\x01\xff"
@@ -137,6 +147,10 @@ def test_nothing_is_pickled() -> None:
     for value in [object(), Even(2), {1}, 2**128, "\ud800", cycle]:
         with pytest.raises(rgroups.EncodeError):
             encode(Any, value)
+    tree = Tree(None)
+    tree.children.append(tree)
+    with pytest.raises(rgroups.EncodeError, match="nested too deeply"):
+        encode(Tree, tree)
     with pytest.raises(rgroups.EncodeError, match="with a time zone"):
         encode(datetime, datetime(2000, 1, 1))
     with pytest.raises(TypeError, match="cannot encode the type"):
