@@ -2,8 +2,9 @@
 
 ::
 
-    server = socketio.AsyncServer(client_manager=AsyncManager("shop"))
-    application = socketio.ASGIApp(server, on_shutdown=rgroups.adapters.asgi.shutdown)
+    manager = AsyncManager("shop")
+    server = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+    application = socketio.ASGIApp(server, on_startup=manager.join, on_shutdown=asgi.shutdown)
 
 All servers share one topic. A server subscribes when its first client connects, so an idle one
 receives nothing.
@@ -12,6 +13,7 @@ receives nothing.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import threading
@@ -31,7 +33,7 @@ _logger = logging.getLogger(__name__)
 
 _RETRY_DELAY = 1.0
 _TIMEOUT = 30.0
-"""How long a new client waits for the subscription, and an emit for flow control."""
+"""How long an emit waits for flow control."""
 
 
 class _Base:
@@ -47,6 +49,7 @@ class _Base:
         channel: str = "socketio",
         write_only: bool = False,
         capacity: int = 10_000,
+        subscribe_wait: float = 0.5,
         logger: logging.Logger | None = None,
         json: Any = None,
         **join_options: Any,
@@ -55,6 +58,7 @@ class _Base:
         self._member = PerProcess(lambda: blocking.join(cluster, **join_options))
         self._topic_name = f"socketio/{channel}"
         self._overflow = DropOldest(capacity)
+        self._subscribe_wait = subscribe_wait
         # The next class is the manager of python-socketio.
         initialize: Any = super().__init__
         initialize(channel=channel, write_only=write_only, logger=logger, json=json)
@@ -78,13 +82,6 @@ class _Base:
     def _log_gap(self, gap: Gap) -> None:
         _logger.warning("clients of this server may have missed events: %s", gap)
 
-    def _can_connect(self, eio_sid: str, is_subscribed: bool) -> bool:
-        if not is_subscribed:
-            _logger.error("refused a client: this server has not joined its cluster")
-            return False
-        # The client may have disconnected during the wait.
-        return eio_sid in self.server.environ
-
 
 class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
     """The client manager of a ``socketio.AsyncServer``.
@@ -95,12 +92,19 @@ class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
         write_only: Whether the manager only emits, in a process without a server.
         capacity: How many unread events a slow server keeps. It drops older ones with a warning,
             and does not delay the other servers.
+        subscribe_wait: The seconds for which a server's first clients wait until it has subscribed.
+            After that they connect, but get other servers' events only once it has. The default is
+            below the one second after which the Python client gives up.
         logger: As in python-socketio.
         json: As in python-socketio.
         join_options: Further arguments of `rgroups.join`, such as ``key_file``.
     """
 
     name = "rgroups"
+
+    async def join(self) -> None:
+        """Joins now, which takes about 2 s in the cluster's first process, and not on first use."""
+        await self._join()
 
     def initialize(self) -> None:
         self._subscribed = asyncio.Event()
@@ -109,11 +113,10 @@ class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         # A client that connected before the subscription would miss events.
         if not self.write_only and not self._subscribed.is_set():
-            try:
-                await asyncio.wait_for(self._subscribed.wait(), _TIMEOUT)
-            except asyncio.TimeoutError:
-                pass
-            if not self._can_connect(eio_sid, self._subscribed.is_set()):
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._subscribed.wait(), self._subscribe_wait)
+            # The client may have disconnected meanwhile.
+            if eio_sid not in self.server.environ:
                 return None
         return await super().pre_connect(eio_sid, namespace)
 
@@ -146,6 +149,10 @@ class Manager(_Base, socketio.PubSubManager):  # type: ignore[misc]
 
     name = "rgroups"
 
+    def join(self) -> None:
+        """Like `AsyncManager.join`. Call it after the fork."""
+        self._member.get()
+
     @property
     def _subscribed(self) -> threading.Event:
         # Created on first use, after gevent has patched `threading`.
@@ -154,7 +161,8 @@ class Manager(_Base, socketio.PubSubManager):  # type: ignore[misc]
 
     def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         if not self.write_only and not self._subscribed.is_set():
-            if not self._can_connect(eio_sid, self._subscribed.wait(_TIMEOUT)):
+            self._subscribed.wait(self._subscribe_wait)
+            if eio_sid not in self.server.environ:
                 return None
         return super().pre_connect(eio_sid, namespace)
 

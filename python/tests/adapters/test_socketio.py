@@ -78,3 +78,13 @@ async def test_a_server_without_clients_does_not_subscribe(cluster):
         outcome = await channel.topic("socketio/socketio").publish_and_wait("", timeout=DEADLINE)
         assert len(channel.view().members) == 3
         assert outcome.is_success and not outcome.acknowledged
+
+
+async def test_the_first_client_does_not_wait_for_a_slow_join(cluster):
+    manager = AsyncManager(f"{cluster}-empty", settings={"GMS.join_timeout": 5000})
+    server = socketio.AsyncServer(client_manager=manager)
+    server.environ["client"] = {}
+    manager.initialize()
+    assert await manager.pre_connect("client", "/") is not None
+    assert not manager._subscribed.is_set()
+    await soon(manager._subscribed.wait())

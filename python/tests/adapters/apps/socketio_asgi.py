@@ -7,8 +7,9 @@ import socketio
 from rgroups.adapters import asgi
 from rgroups.adapters.socketio import AsyncManager
 
-server = socketio.AsyncServer(async_mode="asgi", client_manager=AsyncManager(os.environ["CLUSTER"]))
-application = socketio.ASGIApp(server, on_shutdown=asgi.shutdown)
+manager = AsyncManager(os.environ["CLUSTER"], subscribe_wait=90)
+server = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+application = socketio.ASGIApp(server, on_startup=manager.join, on_shutdown=asgi.shutdown)
 
 
 @server.event

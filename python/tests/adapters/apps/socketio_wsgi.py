@@ -6,7 +6,8 @@ import socketio
 
 from rgroups.adapters.socketio import Manager
 
-server = socketio.Server(async_mode="threading", client_manager=Manager(os.environ["CLUSTER"]))
+manager = Manager(os.environ["CLUSTER"], subscribe_wait=90)
+server = socketio.Server(async_mode="threading", client_manager=manager)
 application = socketio.WSGIApp(server)
 
 
