@@ -17,7 +17,8 @@ REPLACEMENTS = [
     (r"\bStopAsyncIteration\b", "StopIteration"),
     (r"\bAsyncIterator\b", "Iterator"),
     (r"\bAwaitable\[(\w+)\]", r"\1"),
-    (r"\b(Awaitable|opening), ", ""),
+    (r"\bCoroutine\[Any, Any, (.+)\]", r"\1"),
+    (r"\b(Awaitable|Coroutine|opening), ", ""),
     (r" *@opening\n", ""),
     (r"<rgroups\.", "<rgroups.blocking."),
 ]

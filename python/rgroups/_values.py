@@ -52,6 +52,8 @@ class Converter(NamedTuple):
     name: str
     to_plain: Convert
     from_plain: Convert
+    plain_type: type | None = None
+    """A class whose instances need no conversion, if there is one."""
 
     def encode(self, value: object, what: str) -> Any:
         """Returns the plain form of `value`, which an error describes as `what`."""
@@ -149,7 +151,7 @@ def _instance(kind: type, name: str) -> Converter:
             return value
         raise Mismatch(name, value)
 
-    return Converter(name, check, check)
+    return Converter(name, check, check, kind)
 
 
 def _int(value: Any) -> Any:
@@ -235,9 +237,9 @@ _SIMPLE: dict[Any, Converter] = {
     types.NoneType: _instance(types.NoneType, "None"),
     bool: _instance(bool, "bool"),
     str: _instance(str, "str"),
-    int: Converter("int", _int, _int),
-    float: Converter("float", _float, _float),
-    bytes: Converter("bytes", _bytes_to_plain, _bytes_from_plain),
+    int: Converter("int", _int, _int, int),
+    float: Converter("float", _float, _float, float),
+    bytes: Converter("bytes", _bytes_to_plain, _bytes_from_plain, bytes),
     timedelta: _time(timedelta, "a timedelta that is not negative", timedelta(0), ""),
     datetime: _time(datetime, "a datetime with a time zone, from 1970 on", _EPOCH, "_since_epoch"),
     IPv4Address: _ip_address(IPv4Address, "V4"),

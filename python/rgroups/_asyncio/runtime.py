@@ -26,12 +26,42 @@ C = TypeVar("C", bound=AbstractAsyncContextManager[Any])
 _MAX_HEARTBEAT_INTERVAL = 1.0
 
 
+class _Wakeup(asyncio.Future[None]):
+    """A future that one task awaits, and that can resume it without another turn of the loop."""
+
+    __slots__ = ("_task_context", "_task_wakeup")
+
+    def add_done_callback(self, fn: Callable[[Any], object], /, *, context: Any = None) -> None:
+        self._task_wakeup = fn
+        self._task_context = context
+
+    def cancel(self, msg: Any = None) -> bool:
+        if not super().cancel(msg):
+            return False
+        self._schedule_task()
+        return True
+
+    def resume_soon(self) -> None:
+        if not self.done():
+            self.set_result(None)
+            self._schedule_task()
+
+    def resume_now(self) -> None:
+        """Runs the task's next step. No other task may be running."""
+        if not self.done():
+            self.set_result(None)
+            self._task_context.run(self._task_wakeup, self)
+
+    def _schedule_task(self) -> None:
+        self.get_loop().call_soon(self._task_wakeup, self, context=self._task_context)
+
+
 class _LoopWaiter:
     """Wakes the tasks of one event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.native = new_waiter()
-        self.futures: dict[int, asyncio.Future[None]] = {}
+        self.futures: dict[int, _Wakeup] = {}
         # The callback must not keep the context of the first task alive.
         contextvars.Context().run(self._listen, loop)
 
@@ -48,18 +78,26 @@ class _LoopWaiter:
                 reader.setblocking(False)
                 while True:
                     await loop.sock_recv(reader, 64)
-                    self._wake()
+                    self._wake_soon(self.native.take_tokens())
         finally:
             # Tasks that outlive this one register with a new waiter.
             _waiters.pop(loop, None)
-            for future in self.futures.values():
-                _resolve(future)
+            self._wake_soon(list(self.futures))
+            # The traceback of this task may keep the waiter alive, but must not keep its sockets.
+            del self.native
 
     def _wake(self) -> None:
-        for token in self.native.take_tokens():
-            future = self.futures.get(token)
-            if future is not None and not future.done():
-                future.set_result(None)
+        tokens = self.native.take_tokens()
+        if len(tokens) != 1:
+            # These tasks share the cost of a turn.
+            self._wake_soon(tokens)
+        elif (future := self.futures.get(tokens[0])) is not None:
+            future.resume_now()
+
+    def _wake_soon(self, tokens: list[int]) -> None:
+        for token in tokens:
+            if (future := self.futures.get(token)) is not None:
+                future.resume_soon()
 
 
 _waiters: dict[asyncio.AbstractEventLoop, _LoopWaiter] = {}
@@ -82,11 +120,6 @@ def _add_waiter(loop: asyncio.AbstractEventLoop) -> _LoopWaiter:
     return waiter
 
 
-def _resolve(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
-
-
 def current_task_id() -> int:
     return id(asyncio.current_task())
 
@@ -95,14 +128,18 @@ async def yield_now() -> None:
     await asyncio.sleep(0)
 
 
-async def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
-    """Polls an operation until it completes. Cancellation and a timeout drop it at once."""
+async def wait(operation: _native.Operation[T], timeout: float | None = None, task: int = 0) -> T:
+    """Polls an operation until it completes. Cancellation and a timeout drop it at once.
+
+    A caller that has already asked `must_yield` passes its `task`.
+    """
     try:
         deadline = None if timeout is None else Deadline(timeout)
-        task = id(asyncio.current_task())
-        # Yielding after the poll could lose a result to a cancellation.
-        if must_yield(task):
-            await asyncio.sleep(0)
+        if not task:
+            task = id(asyncio.current_task())
+            # Yielding after the poll could lose a result to a cancellation.
+            if must_yield(task):
+                await asyncio.sleep(0)
         result = operation.poll(task)
         if result is not PENDING:
             return result
@@ -113,8 +150,8 @@ async def wait(operation: _native.Operation[T], timeout: float | None = None) ->
             remaining = None if deadline is None else deadline.check()
             waiter = _waiters.get(loop) or _add_waiter(loop)
             token = id(operation)
-            future = waiter.futures[token] = loop.create_future()
-            timer = None if remaining is None else loop.call_later(remaining, _resolve, future)
+            future = waiter.futures[token] = _Wakeup(loop=loop)
+            timer = None if remaining is None else loop.call_later(remaining, future.resume_soon)
             try:
                 operation.notify(waiter.native, token)
                 await future

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import types
-from collections.abc import AsyncIterator, Callable, Mapping
-from typing import Generic, TypeVar
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from typing import Any, Generic, TypeVar
 
 from .. import _native
 from .._errors import ClosedError, GapError
@@ -95,10 +95,10 @@ class Subscription(Generic[T]):
             GapError: Messages may be missing, and there is no ``on_gap``. Reading can continue.
             ClosedError: The subscription or its channel is closed.
         """
-        message = await self._next(self, None if timeout is None else Deadline(timeout))
-        if message is None:
-            raise ClosedError(f"the subscription to {self._name!r} is closed", "RG0411")
-        return message
+        try:
+            return await self._next(self, None if timeout is None else Deadline(timeout))
+        except StopAsyncIteration:
+            raise ClosedError(f"the subscription to {self._name!r} is closed", "RG0411") from None
 
     def ack(self) -> None:
         """Consumes the current message now."""
@@ -116,7 +116,7 @@ class Subscription(Generic[T]):
             )
         return self._native
 
-    async def _next(self, reader: object, deadline: Deadline | None) -> Message[T] | None:
+    async def _next(self, reader: object, deadline: Deadline | None) -> Message[T]:
         native = self._native or self._entered()
         if self._reader is not reader:
             native.fail()
@@ -135,18 +135,22 @@ class Subscription(Generic[T]):
             if item is None:
                 timeout = None if deadline is None else deadline.remaining()
                 try:
-                    item = await wait(native.next(), timeout)
+                    item = await wait(native.next(), timeout, task)
                 except ClosedError:
-                    return None
+                    item = None
                 if item is None:
-                    return None
+                    raise StopAsyncIteration
 
             source, plain, headers, topic = item
             if source is None:
                 self._unhandled_gap = Gap(*plain)
                 continue
+            converter = self._converter
+            value: Any
             try:
-                value = self._converter.from_plain(plain)
+                value = (
+                    plain if type(plain) is converter.plain_type else converter.from_plain(plain)
+                )
             except Mismatch as mismatch:
                 native.fail()
                 self._unhandled_gap = self._undecodable(source, mismatch)
@@ -185,8 +189,6 @@ class _Messages(Generic[T]):
         self._subscription.fail()
         return self
 
-    async def __anext__(self) -> Message[T]:
-        message = await self._subscription._next(self, None)
-        if message is None:
-            raise StopAsyncIteration
-        return message
+    def __anext__(self) -> Coroutine[Any, Any, Message[T]]:
+        # Awaiting it here would add a frame to the path of every message.
+        return self._subscription._next(self, None)

@@ -48,13 +48,17 @@ def yield_now() -> None:
         time.sleep(0)
 
 
-def wait(operation: _native.Operation[T], timeout: float | None = None) -> T:
-    """Polls an operation until it completes. An interruption and a timeout drop it at once."""
+def wait(operation: _native.Operation[T], timeout: float | None = None, task: int = 0) -> T:
+    """Polls an operation until it completes. An interruption and a timeout drop it at once.
+
+    A caller that has already asked `must_yield` passes its `task`.
+    """
     try:
         deadline = None if timeout is None else Deadline(timeout)
-        task = current_task_id()
-        if must_yield(task):
-            yield_now()
+        if not task:
+            task = current_task_id()
+            if must_yield(task):
+                yield_now()
         result = operation.poll(task)
         if result is not PENDING:
             return result

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import types
 from collections.abc import Iterator, Callable, Mapping
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from .. import _native
 from .._errors import ClosedError, GapError
@@ -96,10 +96,10 @@ class Subscription(Generic[T]):
             GapError: Messages may be missing, and there is no ``on_gap``. Reading can continue.
             ClosedError: The subscription or its channel is closed.
         """
-        message = self._next(self, None if timeout is None else Deadline(timeout))
-        if message is None:
-            raise ClosedError(f"the subscription to {self._name!r} is closed", "RG0411")
-        return message
+        try:
+            return self._next(self, None if timeout is None else Deadline(timeout))
+        except StopIteration:
+            raise ClosedError(f"the subscription to {self._name!r} is closed", "RG0411") from None
 
     def ack(self) -> None:
         """Consumes the current message now."""
@@ -117,7 +117,7 @@ class Subscription(Generic[T]):
             )
         return self._native
 
-    def _next(self, reader: object, deadline: Deadline | None) -> Message[T] | None:
+    def _next(self, reader: object, deadline: Deadline | None) -> Message[T]:
         native = self._native or self._entered()
         if self._reader is not reader:
             native.fail()
@@ -136,18 +136,22 @@ class Subscription(Generic[T]):
             if item is None:
                 timeout = None if deadline is None else deadline.remaining()
                 try:
-                    item = wait(native.next(), timeout)
+                    item = wait(native.next(), timeout, task)
                 except ClosedError:
-                    return None
+                    item = None
                 if item is None:
-                    return None
+                    raise StopIteration
 
             source, plain, headers, topic = item
             if source is None:
                 self._unhandled_gap = Gap(*plain)
                 continue
+            converter = self._converter
+            value: Any
             try:
-                value = self._converter.from_plain(plain)
+                value = (
+                    plain if type(plain) is converter.plain_type else converter.from_plain(plain)
+                )
             except Mismatch as mismatch:
                 native.fail()
                 self._unhandled_gap = self._undecodable(source, mismatch)
@@ -187,7 +191,5 @@ class _Messages(Generic[T]):
         return self
 
     def __next__(self) -> Message[T]:
-        message = self._subscription._next(self, None)
-        if message is None:
-            raise StopIteration
-        return message
+        # Awaiting it here would add a frame to the path of every message.
+        return self._subscription._next(self, None)

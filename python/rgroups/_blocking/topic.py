@@ -32,6 +32,7 @@ class Topic(Generic[T]):
         self._channel = channel
         self._native = channel.topic(name, echo)
         self._converter = converter
+        self._plain_type = converter.plain_type
         self._what = f"a message of topic {name!r}"
 
     def publish(
@@ -48,7 +49,9 @@ class Topic(Generic[T]):
             ClosedError: The channel is closed.
             WaitTimeoutError: The subscribers did not catch up within `timeout`.
         """
-        plain = self._converter.encode(value, self._what)
+        plain = (
+            value if type(value) is self._plain_type else self._converter.encode(value, self._what)
+        )
         wait(self._native.publish(plain, dict(headers) if headers else None), timeout)
 
     def try_publish(self, value: T, *, headers: Mapping[str, str] | None = None) -> bool:
