@@ -166,7 +166,6 @@ impl Channel {
         })
     }
 
-    #[expect(clippy::too_many_arguments, reason = "they are keyword arguments in Python")]
     fn call_many(
         &self,
         members: Option<Vec<Address>>,
