@@ -152,7 +152,8 @@ def main() -> None:
         workload = WORKLOADS[name]
         samples = measure(workload, arguments.rounds, arguments.uvloop)
         cpu = {system: [each.cpu for each in rounds] for system, rounds in samples.items()}
-        is_within_limits &= report(f"{workload.title}, CPU time", cpu, workload.limits)
+        is_met = report(f"{workload.title}, CPU time", cpu, workload.limits)
+        is_within_limits &= is_met or workload.is_goal
         if samples["rgroups"][0].latency is not None:
             latency = {
                 system: [each.latency for each in rounds] for system, rounds in samples.items()

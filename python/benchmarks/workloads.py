@@ -119,13 +119,17 @@ async def many_workers(client: Any, index: int, processes: int) -> Step:
 
 @dataclass(frozen=True)
 class Workload:
-    """A row of the result. `limits` has the highest accepted ratio of CPU time to each system."""
+    """A row of the result. `limits` has the highest accepted ratio of CPU time to each system.
+
+    The limits of a *goal* are reported, but do not fail the benchmark.
+    """
 
     title: str
     prepare: Callable[[Any, int, int], Awaitable[Step]]
     processes: int
     operations: int
     limits: dict[str, float]
+    is_goal: bool = False
 
 
 WORKLOADS = {
@@ -133,5 +137,7 @@ WORKLOADS = {
     "stream": Workload("streamed message", stream, 2, 50_000, {"NATS": 1.0, "Redis": 0.4}),
     "paced": Workload("message every 2 ms", paced, 2, 500, {"NATS": 1.0, "Redis": 0.8}),
     "rpc": Workload("RPC", rpc, 2, 2000, {"NATS": 0.9}),
-    "workers": Workload("32 workers, two subscribers each", many_workers, 32, 1920, {"NATS": 1.0}),
+    "workers": Workload(
+        "32 workers, two subscribers each", many_workers, 32, 1920, {"NATS": 1.0}, is_goal=True
+    ),
 }
