@@ -52,6 +52,8 @@ class Converter(NamedTuple):
     name: str
     to_plain: Convert
     from_plain: Convert
+    plain_type: type | None = None
+    """A class whose instances need no conversion, if there is one."""
 
     def encode(self, value: object, what: str) -> Any:
         """Returns the plain form of `value`, which an error describes as `what`."""
@@ -59,6 +61,8 @@ class Converter(NamedTuple):
             return self.to_plain(value)
         except Mismatch as mismatch:
             raise EncodeError(f"failed to encode {what}: {mismatch}") from None
+        except RecursionError:
+            raise EncodeError(f"failed to encode {what}: it is nested too deeply") from None
 
     def decode(self, plain: object, what: str, may_have_applied: bool = False) -> Any:
         """Returns the value with the plain form `plain`, which an error describes as `what`."""
@@ -147,7 +151,7 @@ def _instance(kind: type, name: str) -> Converter:
             return value
         raise Mismatch(name, value)
 
-    return Converter(name, check, check)
+    return Converter(name, check, check, kind)
 
 
 def _int(value: Any) -> Any:
@@ -233,9 +237,9 @@ _SIMPLE: dict[Any, Converter] = {
     types.NoneType: _instance(types.NoneType, "None"),
     bool: _instance(bool, "bool"),
     str: _instance(str, "str"),
-    int: Converter("int", _int, _int),
-    float: Converter("float", _float, _float),
-    bytes: Converter("bytes", _bytes_to_plain, _bytes_from_plain),
+    int: Converter("int", _int, _int, int),
+    float: Converter("float", _float, _float, float),
+    bytes: Converter("bytes", _bytes_to_plain, _bytes_from_plain, bytes),
     timedelta: _time(timedelta, "a timedelta that is not negative", timedelta(0), ""),
     datetime: _time(datetime, "a datetime with a time zone, from 1970 on", _EPOCH, "_since_epoch"),
     IPv4Address: _ip_address(IPv4Address, "V4"),
@@ -419,10 +423,9 @@ def _fields(declared: Any) -> list[_Field]:
         return [_Field(name, converter(hint), name in required) for name, hint in hints.items()]
     fields = []
     for field in dataclasses.fields(declared):
-        if field.init:
-            missing = dataclasses.MISSING
-            is_required = field.default is missing and field.default_factory is missing
-            fields.append(_Field(field.name, converter(hints[field.name]), is_required))
+        missing = dataclasses.MISSING
+        is_required = field.init and field.default is missing and field.default_factory is missing
+        fields.append(_Field(field.name, converter(hints[field.name]), is_required))
     return fields
 
 
@@ -431,6 +434,8 @@ def _record(declared: Any) -> Converter:
     name = declared.__name__
     is_dict = typing.is_typeddict(declared)
     fields: list[_Field] | None = None
+    attributes = [] if is_dict else [field.name for field in dataclasses.fields(declared)]
+    set_later = [] if is_dict else [f.name for f in dataclasses.fields(declared) if not f.init]
 
     def convert_fields(source: Any, is_encoding: bool) -> dict[str, Any]:
         converted = {}
@@ -452,20 +457,22 @@ def _record(declared: Any) -> Converter:
         if not isinstance(value, dict if is_dict else declared):
             raise Mismatch(name, value)
         if not is_dict:
-            value = {
-                field.name: getattr(value, field.name) for field in dataclasses.fields(declared)
-            }
+            value = {each: getattr(value, each) for each in attributes if hasattr(value, each)}
         return convert_fields(value, is_encoding=True)
 
     def from_plain(plain: Any) -> Any:
         if not isinstance(plain, dict):
             raise Mismatch(name, plain)
+        arguments = convert_fields(plain, is_encoding=False)
+        later = {each: arguments.pop(each) for each in set_later if each in arguments}
         try:
-            return declared(**convert_fields(plain, is_encoding=False))
-        except Mismatch:
-            raise
+            value = declared(**arguments)
         except Exception as error:
             raise Mismatch(name, plain, f", which it refuses with {error!r}") from error
+        for attribute, content in later.items():
+            # The class may be frozen.
+            object.__setattr__(value, attribute, content)
+        return value
 
     # A record may contain itself, so it is registered before its fields are resolved.
     record = _record_converters[declared] = Converter(name, to_plain, from_plain)
