@@ -57,9 +57,8 @@ fn node_exits_when_its_interface_is_replaced() {
 fn nodes_that_share_loopback_exit_when_their_host_gets_an_address() {
     let world = Testbed::new("tcp");
     world.ip(1, "addr flush dev eth0");
-    let nodes = [start_node(&world, 1, &[]), start_node(&world, 1, &[])];
-    let mut other = world.start(1, &["recv", "demo"]);
-    other.find(GROUP_FORMATION_TIMEOUT, |v| v["members"].as_array().is_some_and(|m| m.len() == 3));
+    let mut nodes = [start_node(&world, 1, &["-n", "A"]), start_node(&world, 1, &["-n", "B"])];
+    await_view(&mut nodes[0], &["A", "B"]);
     world.ip(1, "addr add 10.77.0.1/24 dev eth0");
     for node in nodes {
         assert_exits_for_its_address(node, "10.77.0.1 ");
