@@ -94,6 +94,8 @@ fn send_large_packets(mut stream: TcpStream) -> Outcome {
         socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(CONNECT_TIMEOUT / 2))?;
         stream.set_read_timeout(Some(CONNECT_TIMEOUT * 2))?;
         stream.write_all(&[&RECORD_HEADER[..], &[0; 9_216]].concat())?;
+        // The peer closes the connection once all of it has arrived.
+        stream.shutdown(std::net::Shutdown::Write)?;
         stream.read(&mut [0])
     };
     match exchange() {

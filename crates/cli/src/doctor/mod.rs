@@ -172,6 +172,13 @@ fn check_network(
         views = group::observe(config, a, findings);
         if t == Transport::Tcp {
             let members = group::advertised_addresses(&views, &observed);
+            if is_encrypted {
+                // Handshakes and views are small enough to cross a path that drops large packets.
+                let addresses: Vec<SocketAddr> = members.iter().map(|(_, at)| *at).collect();
+                let mut outcomes = connect::reach(&addresses, choice.ip);
+                outcomes.retain(|(_, outcome)| matches!(outcome, Outcome::Stalled));
+                report_outcomes(outcomes, &taken, a, findings);
+            }
             let look_again = || group::current_members(config, settings, &choice, a);
             findings.extend(group::check_advertised(members, choice.ip, look_again));
         }
@@ -329,7 +336,7 @@ fn report_outcomes(
                     .add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
             }
             Outcome::Stalled => {
-                let text = format!("{to}: the path drops large packets, so TLS handshakes stall");
+                let text = format!("{to}: the path drops large packets, so connections stall");
                 let remedy = "lower the MTU of the interface to that of the path";
                 findings.add(Finding::new(Kind::Fail, "mtu", text).remedy(remedy));
             }

@@ -12,7 +12,7 @@ crate::tests![
     default_route_is_preferred_to_a_container_bridge,
     bind_address_follows_the_discovery_source,
     bind_address_that_discovery_does_not_list_is_named,
-    doctor_names_a_path_that_stalls_tls_handshakes,
+    doctor_names_a_path_that_drops_large_packets,
 ];
 
 fn member_warns_when_its_address_is_removed() {
@@ -118,7 +118,7 @@ fn bind_address_that_discovery_does_not_list_is_named() {
     }
 }
 
-fn doctor_names_a_path_that_stalls_tls_handshakes() {
+fn doctor_names_a_path_that_drops_large_packets() {
     let world = Testbed::new("tcp");
     let start = |host, command: &[&str]| start_with_records(&world, host, "10.77.0.1", command);
     let _group = form_group(1, |host| start(host, &["chat", "demo", "-n", "A"]));
