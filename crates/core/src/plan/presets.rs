@@ -155,7 +155,8 @@ impl Preset {
             join_wait: self.join_timeout,
             ..TcpPingConfig::default()
         };
-        self.plan_with(TcpConfig::default(), discovery)
+        // JGroups' 11 ports would be too few for a pool of workers on one host.
+        self.plan_with(TcpConfig { port_range: 63, ..TcpConfig::default() }, discovery)
     }
 
     /// Returns the protocols for merge and failure detection, and BARRIER.

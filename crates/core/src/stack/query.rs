@@ -262,6 +262,9 @@ pub enum Query<'a> {
         /// Receives the sequence number.
         reply: &'a Reply<i64>,
     },
+    /// Whether the member has acknowledged a unicast, which shows that the link to it has worked in
+    /// both directions (reliable unicast).
+    HasAcknowledged(Uuid, &'a Reply<bool>),
     /// Whether messages that followed this position may never be delivered here (reliable layers).
     /// This happens if the multicast window was restarted at or beyond the position, or the unicast
     /// connection was replaced. Fragmentation then discards the incomplete message.

@@ -22,6 +22,9 @@ const MAX_TOPIC_HASHES: usize = 2048;
 const LOW_CREDIT_DIVISOR: u64 = 16;
 /// The number of members, from the oldest, that send their whole history to observers.
 const FULL_HISTORY_MEMBERS: usize = 2;
+/// How long a member that has stayed out waits for a merge before it is ready alone, as after a
+/// partition. It covers a round of MERGE3 with the presets.
+const MERGE_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
@@ -29,11 +32,16 @@ pub(super) struct Reporter {
     suspicions: u64,
     /// Whether the member was excluded and has not installed a view since.
     pub(super) is_rejoining: bool,
+    /// When the member stopped staying out of its group, unless it has met another member since.
+    pub(super) returning_since: Option<Time>,
 }
 
 impl Reporter {
     pub(super) fn install(&mut self, shared: &Shared, now: Time, view: &View) {
         self.is_rejoining = false;
+        if view.members().len() > 1 {
+            self.returning_since = None;
+        }
         self.history.install(now, shared.clock.wall_clock() / 1_000, shared.local, view);
     }
 
@@ -84,10 +92,13 @@ impl Reporter {
             sent: sum(layers, &format!("{name}_sent")),
             received: sum(layers, &format!("{name}_received")),
         };
+        let group = node.stack().group();
+        let awaits_merge = group.members().len() == 1
+            && self.returning_since.is_some_and(|since| now.since(since) < MERGE_WAIT);
         let conditions = [
             (shared.work.is_draining() || !shared.commands.is_open(), NotReady::ShuttingDown),
-            (self.is_rejoining || node.stack().group().is_joining_suspended, NotReady::Rejoining),
-            (node.stack().group().has_failed_link, NotReady::LinkFailed),
+            (self.is_rejoining || group.is_joining_suspended || awaits_merge, NotReady::Rejoining),
+            (group.has_failed_link, NotReady::LinkFailed),
             (is_fetching_state, NotReady::AwaitingState),
         ];
         let accounts = inspection.multicast_credits.iter().chain(&inspection.unicast_credits);

@@ -272,7 +272,8 @@ pub enum NotReady {
     Unresponsive,
     /// The member is shutting down.
     ShuttingDown,
-    /// The group has excluded the member, which waits for a merge.
+    /// The group has excluded the member, which waits for a merge. A member that has stayed out waits
+    /// for at most 60 s, in case the group no longer exists.
     Rejoining,
     /// A state transfer is in progress, or the member is connecting to the store or copying it.
     AwaitingState,

@@ -22,6 +22,7 @@ mod encryption;
 mod eviction;
 mod examples;
 mod extensions;
+mod failed_links;
 mod fork;
 mod graceful_close;
 mod held_entries;

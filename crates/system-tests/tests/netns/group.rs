@@ -78,9 +78,14 @@ impl Testbed {
             words.push("TCPPING.port_range=0".into());
             words.push(format!("TCPPING.initial_hosts={}", hosts.join(",")));
         }
+        self.start_child(host, &format!("load {}", words.join(" ")))
+    }
+
+    /// Starts this test binary on a host, as the [child](crate::child) with these arguments.
+    pub(crate) fn start_child(&self, host: usize, arguments: &str) -> Proc {
         let mut ip = self.member_command(host);
         ip.arg(std::env::current_exe().expect("the path of the test binary"));
-        ip.env(CHILD_ENV, words.join(" "));
+        ip.env(CHILD_ENV, arguments);
         Proc::start_command(ip)
     }
 

@@ -1,10 +1,7 @@
 //! A lightweight member process that multicasts numbered messages at a fixed rate and checks the
 //! sequence numbers it receives. It prints only summaries, so output does not limit the rate.
-//!
-//! The process is this test binary, started again with its arguments in an environment variable.
 
 use rgroups::{Address, Channel, Config, Event, Events, Message};
-use rgroups_test_support::CHILD_ENV;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,23 +26,6 @@ struct SenderStats {
 
 type SharedStats = Arc<Mutex<BTreeMap<Address, (String, SenderStats)>>>;
 
-/// Runs the member and exits the process if `CHILD_ENV` is set. Otherwise returns immediately.
-///
-/// The variable holds the member's arguments: transport, name, messages per second, and
-/// settings of the form `PROTOCOL.ATTRIBUTE=VALUE`.
-pub(crate) fn run_if_requested() {
-    let Ok(args) = std::env::var(CHILD_ENV) else { return };
-    tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_writer(std::io::stderr)
-        .with_ansi(false)
-        .init();
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().build().expect("a runtime");
-    runtime.block_on(run(&args.split(' ').collect::<Vec<_>>()));
-    std::process::exit(0);
-}
-
 fn config(transport: &str, settings: &[&str]) -> Config {
     let config = if transport == "udp" { Config::udp() } else { Config::tcp([]) };
     settings.iter().fold(config, |config, setting| {
@@ -57,7 +37,10 @@ fn config(transport: &str, settings: &[&str]) -> Config {
 
 /// Executes commands from standard input: `go` starts sending, `quiet` stops it, and `tally` prints
 /// the statistics. At EOF the member stops sending and leaves.
-async fn run(words: &[&str]) {
+///
+/// The arguments are the transport, the name, the messages per second, and settings of the form
+/// `PROTOCOL.ATTRIBUTE=VALUE`.
+pub(crate) async fn run(words: &[&str]) {
     let [transport, name, rate, settings @ ..] = words else {
         panic!("invalid arguments: {words:?}")
     };

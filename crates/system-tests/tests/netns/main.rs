@@ -7,10 +7,12 @@
 //! compete for CPU.
 
 mod addresses;
+mod child;
 mod churn;
 mod firewalls;
 mod flood;
 mod group;
+mod growth;
 mod hosts;
 mod kubernetes;
 mod links;
@@ -39,7 +41,7 @@ macro_rules! tests {
 pub(crate) use tests;
 
 fn main() -> ExitCode {
-    load_generator::run_if_requested();
+    child::run_if_requested();
     let mut arguments = Arguments::from_args();
     arguments.test_threads = Some(1);
     let is_requested = arguments.ignored || arguments.include_ignored;
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
         kubernetes::tests(),
         churn::tests(),
         soak::tests(),
+        growth::tests(),
     ]
     .concat();
     // The flag selects a trial for `--ignored`, but only a completion can carry a reason.

@@ -153,7 +153,7 @@ async fn use_all_services(checker: Checker, channel: Channel) {
 }
 
 /// Returns the anonymous resident memory in kB, and the number of open descriptors.
-fn resources(pid: u32) -> [u64; 2] {
+pub(crate) fn resources(pid: u32) -> [u64; 2] {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("running");
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("a field");
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("running").count();

@@ -43,7 +43,7 @@ pub(super) enum Recipient {
 impl Discovery {
     /// Sends a request to a sample of the seeds outside the view, or else by multicast.
     pub(super) fn ask_seeds(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
-        if self.requests_reach_all() {
+        if self.multicasts() {
             return self.request(Recipient::All, wanted, false, cx);
         }
         // An observer has only a few rounds before its timeout.
@@ -59,7 +59,7 @@ impl Discovery {
     pub(super) fn look_up_addresses(&mut self, wanted: &[Uuid], cx: &mut Cx<'_>) {
         let group = cx.group();
         let is_first = |m: &Uuid| group.is_member(*m) && self.address_lookup.is_first_request(*m);
-        if self.requests_reach_all()
+        if self.multicasts()
             && coordinator_describes_members(group)
             && wanted.iter().all(is_first)
             && let Some(coordinator) = group.coordinator().filter(|c| *c != group.local)
@@ -75,8 +75,8 @@ impl Discovery {
     /// itself, so the seeds and the wanted members are asked too.
     pub(super) fn ask_for(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         self.ask_seeds(wanted, cx);
-        let may_need_unicast = wanted.is_some() && self.may_miss_members();
-        if self.requests_reach_all() && !may_need_unicast {
+        // Members that a multicast misses are found by their own search for other groups.
+        if self.requests_reach_all() || self.multicasts() && wanted.is_none() {
             return;
         }
         let group = cx.group();
@@ -168,7 +168,7 @@ impl Discovery {
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
         }
         if wanted.is_none()
-            && (!is_multicast || self.may_miss_members() && self.role == Role::Server)
+            && (!is_multicast || !self.requests_reach_all() && self.role == Role::Server)
             && let Some(hint) = self.hint_for(to, cx)
         {
             // The record does not name a coordinator, so the joiner asks that member directly.
@@ -228,7 +228,7 @@ impl Discovery {
                 |all: &[Uuid]| all.iter().copied().filter(|m| is_rgroups(*m)).collect::<Vec<_>>();
             self.share(&to_rgroups(&remaining), &joiners, cx);
             self.share(&to_rgroups(&joiners), &members, cx);
-        } else if self.requests_reach_all() && view.reunited.is_empty() {
+        } else if self.multicasts() && view.reunited.is_empty() {
             joiners.retain(|m| is_rgroups(*m));
             self.share(&joiners, old.get(MAX_RESPONDERS..).unwrap_or_default(), cx);
         }

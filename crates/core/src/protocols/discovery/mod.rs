@@ -245,11 +245,8 @@ impl Discovery {
     fn install_view(&mut self, view: &ViewChange, cx: &mut Cx<'_>) {
         let old = core::mem::replace(&mut self.members, view.members.to_vec());
         let is_described = coordinator_describes_members(cx.group());
-        let unknown_due = if self.requests_reach_all() && !is_described {
-            cx.now
-        } else {
-            cx.now + UNKNOWN_GRACE
-        };
+        let unknown_due =
+            if self.multicasts() && !is_described { cx.now } else { cx.now + UNKNOWN_GRACE };
         for m in view.members.iter().filter(|m| **m != cx.local()) {
             let addresses = &cx.group().addresses;
             if addresses.physical(*m).is_none() {
@@ -338,7 +335,7 @@ impl Discovery {
             // An observer must not appear in the search of a joiner.
             PingKind::Request if is_observer(cx.local()) => {}
             PingKind::Request => {
-                let is_multicast = m.is_multicast() && self.requests_reach_all();
+                let is_multicast = m.is_multicast() && self.multicasts();
                 self.on_request(src, h, &list, is_multicast, trust, cx);
             }
             PingKind::Response => {
@@ -393,7 +390,7 @@ impl Discovery {
         let is_from_own_group =
             !h.initial && wanted.is_none() && is_rgroups(src) && cx.is_member(src);
         let is_hidden = h.initial && cx.group().avoids_joiners();
-        if !addressed || ranked_out || is_hidden || is_from_own_group && self.requests_reach_all() {
+        if !addressed || ranked_out || is_hidden || is_from_own_group && self.multicasts() {
             return;
         }
         match h.initial && self.role == Role::Client && is_multicast {
@@ -406,16 +403,16 @@ impl Discovery {
         }
     }
 
-    /// Returns whether a joiner's request reaches all members, not just the addresses that it
+    /// Returns whether requests are multicast, rather than sent to the addresses that this member
     /// knows.
-    fn requests_reach_all(&self) -> bool {
+    fn multicasts(&self) -> bool {
         !matches!(self.kind, DiscoveryKind::TcpPing(_))
     }
 
-    /// Returns whether a member with another discovery protocol would not get this layer's multicasts,
-    /// because they have a socket of their own.
-    fn may_miss_members(&self) -> bool {
-        matches!(self.kind, DiscoveryKind::Mping(_))
+    /// Returns whether one request reaches all members. MPING multicasts on a socket of its own, so it
+    /// misses the members that use seeds.
+    fn requests_reach_all(&self) -> bool {
+        matches!(self.kind, DiscoveryKind::Ping(_) | DiscoveryKind::InProcess(_))
     }
 
     fn respond_later(&mut self, src: Uuid, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
@@ -549,7 +546,7 @@ impl Protocol for Discovery {
                 if cx.address_of(*m).is_none() =>
             {
                 self.address_lookup.start_lookup(*m, cx.now);
-                if self.requests_reach_all() {
+                if self.multicasts() {
                     self.address_lookup.expedite(*m, cx.now);
                 }
                 self.arm_address_lookup(cx);
@@ -629,7 +626,7 @@ impl Protocol for Discovery {
             Query::SearchStatus(reply) => reply.send(self.search_status()),
             Query::IsSearching(reply) => reply.send(self.search.is_some()),
             Query::IsDiscoverable(reply) => {
-                reply.send(self.requests_reach_all() || self.seeds.list_a_member(group))
+                reply.send(self.multicasts() || self.seeds.list_a_member(group))
             }
             Query::DiscoveryMethod(reply) if self.id != self.kind.id() => {
                 reply.send(alloc::format!("through {}", self.name))

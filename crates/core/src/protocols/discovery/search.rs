@@ -54,7 +54,7 @@ impl Discovery {
     pub(super) fn start_search(&mut self, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let unasked = self.seeds.by_preference(cx.rng()).into();
         self.search = Some(Search { started: cx.now, wanted, unasked, ..Search::default() });
-        let has_recipients = self.requests_reach_all() || self.seeds.len() > 0;
+        let has_recipients = self.multicasts() || self.seeds.len() > 0;
         if has_recipients || self.awaits_lookup() {
             cx.arm(JOIN_TIMEOUT, cx.now + self.common.join_wait);
         } else {
@@ -91,10 +91,10 @@ impl Discovery {
 
     /// Sends the requests of one tick.
     pub(super) fn search_tick(&mut self, cx: &mut Cx<'_>) {
-        let multicasts = self.requests_reach_all();
+        let multicasts = self.multicasts();
         let founder = self.recent_joiners(cx).next().filter(|m| *m < cx.local());
         self.await_handshakes(cx);
-        if self.may_miss_members() {
+        if multicasts && !self.requests_reach_all() {
             self.ask_silent_coordinators(cx);
         }
         let Some(search) = &mut self.search else { return };
@@ -171,7 +171,7 @@ impl Discovery {
     }
 
     fn follow_hint(&mut self, member: Uuid, cx: &mut Cx<'_>) {
-        if (!self.requests_reach_all() || self.storm.is_active(cx.now))
+        if (!self.multicasts() || self.storm.is_active(cx.now))
             && let Some(search) = &mut self.search
             && search.followed.len() < MAX_HINTS
             && search.followed.insert(member)
@@ -196,7 +196,7 @@ impl Discovery {
 
     /// Handles a refused connection to `at`, or with `None` a hub without other members.
     pub(super) fn on_refused(&mut self, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
-        let multicasts = self.requests_reach_all();
+        let multicasts = self.multicasts();
         let Some(search) = &mut self.search else { return };
         if at.map_or(multicasts, |at| search.awaited.remove(&at)) {
             self.ask_further_seeds(1, cx);

@@ -15,6 +15,7 @@ use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
 use rgroups_core::protocols::routes::{CostlyFanOut, MessagesMissed};
 use rgroups_core::services::rpc::Draining;
+use rgroups_core::stack::app::NetworkNotice;
 use rgroups_core::wire::route::Route;
 use rgroups_core::{AppEvent, Notice, OpId, OpResult, Query, ServiceRequest, Time, Uuid};
 use std::sync::Arc;
@@ -152,7 +153,12 @@ impl Member {
             AppEvent::UnreadableClass { from, class } => {
                 self.close_as_evicted(Evicted::unreadable(Address(from), class));
             }
-            AppEvent::Network(notice) => report::network(&self.shared, notice),
+            AppEvent::Network(notice) => {
+                if matches!(notice, NetworkNotice::Returning { .. }) {
+                    self.reporter.returning_since = Some(now);
+                }
+                report::network(&self.shared, notice);
+            }
             AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
             AppEvent::StateRequested { request, by } => {
                 let responder = StateResponder::new(Arc::clone(&self.shared), request, by);

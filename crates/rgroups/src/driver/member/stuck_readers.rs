@@ -84,6 +84,7 @@ impl Member {
             self.router.drops_others = true;
         } else if stayed_out && !stays_out {
             log!(info, self.shared; "the application reads again, so this member rejoins");
+            self.reporter.returning_since = Some(now);
         }
         self.node.submit(now, Command::SuspendMerging(exclusion != Exclusion::None));
         self.node.submit(now, Command::SuspendJoining(stays_out));

@@ -100,6 +100,10 @@ impl Scenario {
 
         stuck.resume();
         let count = self.members.len();
+        while !stuck.channel.monitor().health().await.is_ready() {
+            sleep(ms(10)).await;
+        }
+        assert!(size(&stuck.channel) > 1, "the member is ready before its merge");
         until(|| self.members.iter().all(|member| size(&member.channel) == count)).await;
         assert!(stuck.channel.monitor().health().await.is_ready());
         sleep(secs(1)).await;

@@ -21,6 +21,7 @@ use crate::{
     AppEvent, Cx, Dir, DropReason, Evidence, FailureEvent, MembershipEvent, Query, Suspicion, Time,
     Trace, Uuid, ViewChange,
 };
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -68,6 +69,8 @@ pub(super) struct LinkCheck {
     alive_since: Option<Time>,
     /// This member's last multicast sequence number when the check began.
     last_seqno: Option<i64>,
+    /// The end that is a [newcomer](super::recent_joins), if either is.
+    newcomer: Option<Uuid>,
     /// The member whose removal this member has requested.
     removed: Option<Uuid>,
     connection: Connection,
@@ -121,9 +124,13 @@ impl VerifySuspect2 {
                 }
             }
             None => {
-                let last_seqno = last_seqno(cx);
-                let check =
-                    LinkCheck { since: now, probed_at: now, last_seqno, ..LinkCheck::default() };
+                let check = LinkCheck {
+                    since: now,
+                    probed_at: now,
+                    last_seqno: last_seqno(cx),
+                    newcomer: self.recent_joins.newcomer_of_link(peer, cx),
+                    ..LinkCheck::default()
+                };
                 self.link_checks.insert(peer, check);
             }
         }
@@ -278,24 +285,44 @@ impl VerifySuspect2 {
         let is_sending = check.last_seqno != last_seqno(cx)
             || cx.group().calls_pending
             || cx.ask_above(|reply| Query::Unsent(reply)).is_some();
-        let failed_links = self.link_checks.values().filter(|c| c.alive_since.is_some()).count();
         // A JGroups coordinator accepts a leave request only from the leaving member.
         let can_remove_peer = remover_of(peer, cx).is_some_and(is_rgroups);
         let is_older = u32::from(cx.group().rank(cx.local()) < cx.group().rank(peer));
         let (early, late) = (TIMEOUTS_TO_REMOVE.0 - is_older, TIMEOUTS_TO_REMOVE.1 + is_older);
-        // A sender stays, so that the others keep receiving its messages.
-        let stays = is_sending && cx.group().coordinator() != Some(peer);
+        let is_preferred = match check.newcomer {
+            Some(newcomer) => newcomer == peer,
+            // A sender stays, so that the others keep receiving its messages.
+            None => is_sending,
+        };
+        let stays = is_preferred && cx.group().coordinator() != Some(peer);
         let (removed, timeouts) = match check.connection {
             Connection::FaultyAtPeer if can_remove_peer => {
                 (peer, if is_sending { early } else { late })
             }
             Connection::Replaced => (cx.local(), late),
-            _ if failed_links > 1 => (cx.local(), TIMEOUTS_WITH_SEVERAL_LINKS + is_older),
+            _ if self.count_failed_links(cx) > 1 => {
+                (cx.local(), TIMEOUTS_WITH_SEVERAL_LINKS + is_older)
+            }
             _ if cx.group().is_coordinator() || stays && can_remove_peer => (peer, early),
             _ => (cx.local(), late),
         };
         let failed_for = cx.running_time().since(check.alive_since?);
         (failed_for >= self.config.timeout * timeouts).then_some(removed)
+    }
+
+    /// Returns the number of this member's failed links. Those to the newcomers of one host count as
+    /// one, so that concurrent commands on that host do not make this member the worst connected.
+    fn count_failed_links(&self, cx: &Cx<'_>) -> usize {
+        let mut lasting_peers = 0;
+        let mut hosts_of_newcomers = BTreeSet::new();
+        for (&peer, check) in self.link_checks.iter().filter(|(_, c)| c.alive_since.is_some()) {
+            if check.newcomer == Some(peer) {
+                hosts_of_newcomers.insert(cx.address_of(peer).map(|address| address.ip()));
+            } else {
+                lasting_peers += 1;
+            }
+        }
+        lasting_peers + hosts_of_newcomers.len()
     }
 
     /// Drops the checks of departed members. A merge restarts those that are undecided, because the

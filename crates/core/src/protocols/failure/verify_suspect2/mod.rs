@@ -24,6 +24,7 @@ mod failed_link;
 mod indirect_probe;
 mod link_check;
 mod quarantine;
+mod recent_joins;
 #[cfg(test)]
 mod tests;
 
@@ -44,6 +45,7 @@ use failed_link::{FailedLink, MAX_FAILED_LINKS};
 use indirect_probe::IndirectProbes;
 use link_check::LinkCheck;
 use quarantine::Quarantine;
+use recent_joins::RecentJoins;
 
 attributes! {
     /// Verifies that a suspected member is unresponsive before it is excluded (JGroups
@@ -151,6 +153,7 @@ pub struct VerifySuspect2 {
     link_checks: VecMap<Uuid, LinkCheck>,
     /// The links that have failed for so long that one of their ends is removed.
     failed_links: VecMap<Uuid, FailedLink>,
+    recent_joins: RecentJoins,
     /// The members that were recently removed for a failed link.
     quarantined: VecMap<Uuid, Quarantine>,
     /// The number of suspicions that were confirmed and passed up.
@@ -466,6 +469,7 @@ impl Protocol for VerifySuspect2 {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.suspects.retain(|m, _| v.contains(*m));
                 self.reported.retain(|m| v.contains(*m));
+                self.recent_joins.update(v, cx);
                 self.update_link_checks(v);
                 self.update_failed_links(v, cx);
                 self.helper.retain(|m| v.contains(m));

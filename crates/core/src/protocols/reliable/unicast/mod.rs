@@ -340,6 +340,9 @@ impl Protocol for ReliableUnicast {
             Query::DeliveredUpTo { of, multicast: false, reply } => {
                 self.receives.get(of).and_then(|c| reply.send(c.window.delivered()))
             }
+            Query::HasAcknowledged(peer, reply) => {
+                reply.send(self.sends.get(peer)?.window.low() != 0)
+            }
             Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }, reply) => {
                 reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }

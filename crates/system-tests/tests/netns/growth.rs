@@ -1,0 +1,291 @@
+//! Nothing grows for ever: three instances of a service use every feature under ever new names, while
+//! short-lived members join at a rate of 10,000 per hour.
+//!
+//! The instances have the default configuration, a cluster key and data directories. Their anonymous
+//! memory, descriptors and data directories must peak at most 5 % higher in the last third of the run
+//! than in the second. `RGROUPS_DURATION` sets the duration (default 1 min). The bounded tables of a
+//! member take about 20 minutes to fill, so a run below [`MIN_DURATION_FOR_TREND`] only checks that the
+//! service works.
+
+use crate::group::{GROUP_FORMATION_TIMEOUT, Testbed};
+use rgroups::rpc::Method;
+use rgroups::shards::{Shard, Shards};
+use rgroups::topic::Item;
+use rgroups::{Channel, ChannelBuilder, CloseError, Config, Map};
+use rgroups_test_support::{Proc, TIMEOUT, duration_or};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+crate::tests![resources_level_off_under_churn];
+
+const GROUP: &str = "growth";
+const INSTANCES: usize = 3;
+const VISITOR_HOST: usize = 4;
+const VISITORS_PER_HOUR: u32 = 10_000;
+/// The maximum number of visitors that run at the same time.
+const CONCURRENT_VISITORS: u32 = 4;
+/// One in this many visitors is killed while it holds a lock and a map entry.
+const KILL_EVERY: u32 = 25;
+/// The interval between the operations of one workload of an instance.
+const OPERATION_INTERVAL: Duration = Duration::from_millis(50);
+/// The topics without subscribers that one operation publishes on. With these, an instance uses 100 new
+/// names per second, and fills its table of 131,072 routes in 22 minutes.
+const UNHEARD_TOPICS: u32 = 4;
+const MIN_DURATION_FOR_TREND: Duration = Duration::from_secs(60 * 60);
+const MAX_GROWTH_PERCENT: u64 = 5;
+/// The share of a workload's operations that may fail. The killed visitors cause a few failures.
+const MAX_FAILURES_PERCENT: u64 = 1;
+
+const DOUBLE: Method<u64, u64> = Method::new("double");
+const TALLIES: Shards<String> = Shards::new("tallies", 64);
+/// Counts a request in the shard of its key.
+const COUNT: Method<(), u64> = Method::new("count");
+
+type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// Topics, locks and keys are named after the member and a number, so no name is used twice.
+#[derive(Clone, Copy, Debug)]
+enum Workload {
+    Topic,
+    Rpc,
+    Lock,
+    Map,
+    Shard,
+}
+
+impl Workload {
+    const ALL: [Self; 5] = [Self::Topic, Self::Rpc, Self::Lock, Self::Map, Self::Shard];
+
+    async fn run_once(self, channel: &Channel, number: u64) -> Outcome {
+        let name = format!("{}-{number}", channel.name());
+        match self {
+            Self::Topic => {
+                // The instances receive this topic through their subscriptions to the prefix.
+                let topic = channel.topic::<String>(&format!("room/{name}"));
+                let mut subscription = topic.subscribe().await;
+                topic.publish(&"x".repeat(500)).await?;
+                while !matches!(subscription.next().await, Some(Item::Message(_)) | None) {}
+                for index in 0..UNHEARD_TOPICS {
+                    let unheard = channel.topic::<u64>(&format!("unheard/{name}/{index}"));
+                    unheard.publish_and_wait(&number).await?;
+                }
+            }
+            Self::Rpc => assert_eq!(channel.call_any(DOUBLE, &number).await?, 2 * number),
+            Self::Lock => channel.lock(&name).try_lock(TIMEOUT).await?.unlock().await?,
+            Self::Map => {
+                let map = channel.map::<String, u64>("recent").with_ttl(Duration::from_secs(10));
+                map.put(name, number).await?;
+            }
+            Self::Shard => {
+                TALLIES.client(channel).call(&name, COUNT, &()).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn builder(name: &str) -> ChannelBuilder {
+    Channel::builder(Config::default()).name(name)
+}
+
+fn saved_tallies(shard: &Shard) -> Map<u32, u64> {
+    shard.channel().map("tallies").fenced(shard.token())
+}
+
+/// Runs an instance until its input ends. For each line of input, it prints the numbers of successful
+/// and failed operations.
+pub(crate) async fn run_instance(name: &str, data_dir: &str) {
+    let tallies = TALLIES.host(
+        async |shard| {
+            let saved = saved_tallies(&shard).get(&shard.index()).await?;
+            Ok(AtomicU64::new(saved.unwrap_or(0)))
+        },
+        async |shard, tally: Arc<AtomicU64>| {
+            saved_tallies(&shard).put(shard.index(), tally.load(Relaxed)).await?;
+            Ok(())
+        },
+    );
+    let tallies = tallies.serve(COUNT, async |tally, _, _, ()| Ok(tally.fetch_add(1, Relaxed)));
+    let builder = builder(name).voters(3).data_dir(data_dir).serve(DOUBLE, async |_, n| Ok(2 * n));
+    let mut builder = tallies.add_to(builder);
+    let mut rooms = builder.subscribe_prefix::<String>("room/");
+    let channel = builder.join(GROUP).await.expect("joins");
+    tokio::spawn(async move { while rooms.next().await.is_some() {} });
+    while channel.counter("started").increment().await.is_err() {}
+
+    let counts = Arc::new(Mutex::new(BTreeMap::<String, [u64; 2]>::new()));
+    for workload in Workload::ALL {
+        let (channel, counts) = (channel.clone(), Arc::clone(&counts));
+        tokio::spawn(async move {
+            let mut ticks = tokio::time::interval(OPERATION_INTERVAL);
+            for number in 0.. {
+                ticks.tick().await;
+                let outcome = workload.run_once(&channel, number).await;
+                if let Err(error) = &outcome {
+                    eprintln!("{workload:?} failed: {error}");
+                }
+                let mut counts = counts.lock().expect("not poisoned");
+                let [succeeded, failed] = counts.entry(format!("{workload:?}")).or_default();
+                *succeeded += u64::from(outcome.is_ok());
+                *failed += u64::from(outcome.is_err());
+            }
+        });
+    }
+    println!("{}", json!({"type": "ready"}));
+    let mut input = BufReader::new(tokio::io::stdin()).lines();
+    while let Ok(Some(_)) = input.next_line().await {
+        let counts = counts.lock().expect("not poisoned");
+        println!("{}", json!({"type": "counts", "counts": *counts}));
+    }
+}
+
+/// Runs each workload once, holds a lock and a map entry until the input ends, and leaves.
+pub(crate) async fn run_visitor(name: &str, port: u16) {
+    let channel = builder(name).bind_port(port).store_client().join(GROUP).await.expect("joins");
+    for workload in Workload::ALL {
+        workload.run_once(&channel, 0).await.expect("the service works");
+    }
+    let _lock = channel.lock(name).try_lock(TIMEOUT).await.expect("a free lock");
+    let presence = channel.map::<String, ()>("presence");
+    let _entry = presence.hold(name.to_owned(), ()).await.expect("the store is available");
+    println!("{}", json!({"type": "ready"}));
+    let _ = BufReader::new(tokio::io::stdin()).lines().next_line().await;
+    // On a busy machine, the coordinator may confirm the leave too late.
+    let result = channel.shutdown(TIMEOUT).await;
+    assert!(matches!(result, Ok(()) | Err(CloseError::Unconfirmed { .. })), "{result:?}");
+}
+
+fn await_ready(member: &mut Proc) {
+    member.find(GROUP_FORMATION_TIMEOUT, |v| v["type"] == "ready");
+}
+
+fn visit(world: &Testbed, number: u32) {
+    // Each visitor has its own address, as a pod has. FD_SOCK2 uses the port that is 100 higher.
+    let port = 10_000 + number / 100 % 100 * 200 + number % 100;
+    let mut visitor = world.start_child(VISITOR_HOST, &format!("visitor visitor{number} {port}"));
+    await_ready(&mut visitor);
+    if number.is_multiple_of(KILL_EVERY) {
+        visitor.kill();
+    } else {
+        visitor.close_input();
+        let ended = visitor.wait(GROUP_FORMATION_TIMEOUT);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+}
+
+const RESOURCES: [&str; 3] = ["anonymous memory in kB", "descriptors", "data directory in kB"];
+
+/// The use of each of the [`RESOURCES`].
+type Usage = [u64; 3];
+
+fn measure(instance: &Proc, data_dir: &Path) -> Usage {
+    let [memory, descriptors] = crate::soak::resources(instance.id());
+    [memory, descriptors, size_of_directory(data_dir) / 1000]
+}
+
+/// Returns the total length of the files below `path`. Files may disappear meanwhile.
+fn size_of_directory(path: &Path) -> u64 {
+    let mut total = 0;
+    for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => total += size_of_directory(&entry.path()),
+            Ok(metadata) => total += metadata.len(),
+            Err(_) => {}
+        }
+    }
+    total
+}
+
+/// Samples each instance once a second, and returns its peaks in each third of the run.
+fn record_peaks(instances: &[Proc], data_dirs: &[PathBuf], duration: Duration) -> Vec<[Usage; 3]> {
+    let began = Instant::now();
+    let mut peaks = vec![[Usage::default(); 3]; instances.len()];
+    let mut next_report = Duration::ZERO;
+    while began.elapsed() < duration {
+        let third = (3.0 * began.elapsed().div_duration_f64(duration)).min(2.0) as usize;
+        let samples: Vec<Usage> =
+            instances.iter().zip(data_dirs).map(|(instance, dir)| measure(instance, dir)).collect();
+        for (peaks, sample) in peaks.iter_mut().zip(&samples) {
+            for (peak, value) in peaks[third].iter_mut().zip(sample) {
+                *peak = (*peak).max(*value);
+            }
+        }
+        if began.elapsed() >= next_report {
+            println!("{:.0?}: {RESOURCES:?} = {samples:?}", began.elapsed());
+            next_report += Duration::from_secs(60);
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    peaks
+}
+
+fn assert_workloads_succeeded(instance: &mut Proc) {
+    instance.write("counts");
+    let (_, report) = instance.find(TIMEOUT, |v| v["type"] == "counts");
+    println!("[succeeded, failed] = {}", report["counts"]);
+    for workload in Workload::ALL {
+        let count = |index: usize| {
+            Value::as_u64(&report["counts"][format!("{workload:?}")][index]).unwrap_or(0)
+        };
+        let (succeeded, failed) = (count(0), count(1));
+        let has_worked = succeeded > 100 && failed * 100 <= succeeded * MAX_FAILURES_PERCENT;
+        assert!(has_worked, "{workload:?}: {}", instance.stderr());
+    }
+}
+
+fn resources_level_off_under_churn() {
+    let duration = duration_or(Duration::from_secs(60));
+    let world = Testbed::new("tcp");
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(world.namespace(1));
+    let data_dirs: Vec<PathBuf> = (1..=INSTANCES).map(|host| root.join(host.to_string())).collect();
+    let mut instances = Vec::new();
+    for (host, data_dir) in (1..).zip(&data_dirs) {
+        let arguments = format!("instance instance{host} {}", data_dir.display());
+        instances.push(world.start_child(host, &arguments));
+    }
+    instances.iter_mut().for_each(await_ready);
+
+    let began = Instant::now();
+    let visitor_interval = Duration::from_secs(3600) / VISITORS_PER_HOUR;
+    let planned_visits = duration.div_duration_f64(visitor_interval).round() as u32;
+    let visits = AtomicU64::new(0);
+    let peaks = std::thread::scope(|scope| {
+        for first in 0..CONCURRENT_VISITORS {
+            let (world, visits) = (&world, &visits);
+            scope.spawn(move || {
+                for number in (first..planned_visits).step_by(CONCURRENT_VISITORS as usize) {
+                    let due = visitor_interval * number;
+                    std::thread::sleep(due.saturating_sub(began.elapsed()));
+                    if began.elapsed() > duration + TIMEOUT {
+                        break;
+                    }
+                    visit(world, number);
+                    visits.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        record_peaks(&instances, &data_dirs, duration)
+    });
+    let visits = visits.into_inner();
+    println!("{visits} of {planned_visits} visits; peaks of {RESOURCES:?} by third: {peaks:?}");
+    instances.iter_mut().for_each(assert_workloads_succeeded);
+    drop(instances);
+    std::fs::remove_dir_all(&root).expect("removable");
+
+    if duration < MIN_DURATION_FOR_TREND {
+        return println!("the run was too short for a trend");
+    }
+    assert_eq!(visits, u64::from(planned_visits), "the machine is too slow for this rate of joins");
+    for (host, [_, second, last]) in (1..).zip(peaks) {
+        for (index, resource) in RESOURCES.iter().enumerate() {
+            let (before, after) = (second[index], last[index]);
+            let is_level = after * 100 <= before * (100 + MAX_GROWTH_PERCENT);
+            assert!(is_level, "{resource} of instance {host} grew from {before} to {after}");
+        }
+    }
+}
