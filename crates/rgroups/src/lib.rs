@@ -121,9 +121,9 @@ pub use channel::{
 };
 pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
+pub use driver::app_tasks::task_id::{separate_task, with_task_id};
 pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
-pub use driver::task_id::{separate_task, with_task_id};
 pub use driver::{Event, Step};
 pub use process::after_fork;
 pub use rgroups_core::Endpoint;

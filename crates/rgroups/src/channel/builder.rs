@@ -7,14 +7,15 @@ use crate::channel::events::Events;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
-use crate::driver::address_check::AddressCheck;
+use crate::driver::command_queue::size_limits::SizeLimits;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
+use crate::driver::diagnostics::address_check::AddressCheck;
+use crate::driver::runners::thread;
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
-use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
-use crate::driver::{Budget, Member, Providers, thread};
+use crate::driver::{Budget, Member, Providers};
 use crate::log::log;
 use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
@@ -67,7 +68,7 @@ impl Driver {
         let lender = match (self, tasks) {
             #[cfg(unix)]
             (Driver::Tokio, Spawner::Runtime(runtime)) => {
-                crate::driver::task::spawn(&member, runtime)
+                crate::driver::runners::task::spawn(&member, runtime)
             }
             _ => None,
         };

@@ -7,8 +7,8 @@ use rgroups_core::Time;
 
 use super::Channel;
 use crate::coop;
+use crate::driver::app_tasks::work::Work;
 use crate::driver::runtime::{Clock, first};
-use crate::driver::work::Work;
 use crate::watch::Watch;
 
 /// The state that a member shares with its [`DrainGuard`]s.

@@ -248,7 +248,7 @@ mod tests {
             ),
             routes: Routes::default(),
             reported_incidents: crate::types::cursor::ReportedIncidents::default(),
-            size_limits: crate::driver::size_limits::SizeLimits::default(),
+            size_limits: crate::driver::command_queue::size_limits::SizeLimits::default(),
             inbox_limits: InboxLimits {
                 exempt: 1000,
                 credit_per_sender: 0,

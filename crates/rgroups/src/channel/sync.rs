@@ -314,7 +314,8 @@ impl Channel {
     ) -> Result<OpResult, SendError> {
         let checked = sync.check_receivers(&message).and_then(|()| self.shared().check_quorum());
         coop::charge_error(checked).await?;
-        let _timer = self.shared().timings.start(crate::driver::timings::Timed::SyncSend);
+        let _timer =
+            self.shared().timings.start(crate::driver::diagnostics::timings::Timed::SyncSend);
         let commands = &self.shared().commands;
         let (queue, cost) = charge_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);

@@ -7,7 +7,7 @@ use rgroups_core::Time;
 
 use super::Channel;
 use crate::coop;
-use crate::driver::work::Job;
+use crate::driver::app_tasks::work::Job;
 
 /// Keeps a shutdown in its drain until it is dropped. Created by [`Channel::delay_shutdown`].
 #[derive(Debug)]

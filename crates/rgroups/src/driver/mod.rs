@@ -1,50 +1,32 @@
 //! Runs a member: its node, its sockets, and the queues to and from the application.
 //!
 //! A [`Member`] works in [turns](rgroups_core::stack) and never blocks inside one. Waiting between
-//! turns is left to a driver: [`thread`] blocks on a thread of its own, which can [lend](lender)
-//! the member to a tokio runtime, and [`Pump`](crate::Pump) lets the caller wait.
+//! turns is left to one of the [`runners`], or with [`Pump`](crate::Pump) to the caller.
+//!
+//! Requests reach the member through the [`command_queue`], and messages leave it through
+//! [`delivery`]. The handles of a channel and its member have the [`shared`] state in common.
 
-pub(crate) mod address_check;
+pub(crate) mod app_tasks;
 mod backpressure;
-mod blocked_warnings;
-mod budget;
 pub(crate) mod command_queue;
 pub(crate) mod delivery;
+pub(crate) mod diagnostics;
 mod event;
-mod history;
-#[cfg_attr(not(unix), expect(dead_code, reason = "only Unix lends a member to a runtime"))]
-mod lender;
 mod member;
 #[cfg(test)]
 pub(crate) mod mutant;
 mod pending;
-mod providers;
-mod report;
-mod reporter;
+pub(crate) mod runners;
 pub(crate) mod runtime;
-mod send_counts;
 mod service;
 pub(crate) mod shared;
-pub(crate) mod size_limits;
-mod socket_errors;
 pub(crate) mod state;
-#[cfg(unix)]
-pub(crate) mod task;
-pub(crate) mod task_id;
 #[cfg(unix)]
 #[cfg(test)]
 mod tests;
-pub(crate) mod thread;
-mod timer_deferral;
-pub(crate) mod timings;
-mod transfers;
-pub(crate) mod waiting_tasks;
-mod warnings;
-pub(crate) mod work;
 
-pub(crate) use budget::Budget;
+pub(crate) use diagnostics::budget::Budget;
 pub use event::Event;
-pub(crate) use member::Member;
 pub use member::Step;
-pub(crate) use providers::Providers;
+pub(crate) use member::{Member, Providers};
 pub(crate) use service::{Service, Services};

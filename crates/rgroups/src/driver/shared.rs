@@ -1,12 +1,12 @@
 //! State shared between a channel's handles and its driver.
 
 use super::Services;
+use super::app_tasks::waiting_tasks::WaitingTasks;
+use super::app_tasks::work::Work;
 use super::runtime::{Clock, Spawner};
-use super::waiting_tasks::WaitingTasks;
-use super::work::Work;
+use crate::driver::command_queue::size_limits::SizeLimits;
 use crate::driver::command_queue::{CommandQueue, Request};
 use crate::driver::delivery::{InboxLimits, Routes};
-use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{Acceptor, StateDigest, TransferMode};
 use crate::types::cursor::ReportedIncidents;
 use crate::types::error::CloseError;
@@ -115,7 +115,7 @@ pub(crate) struct Shared {
     pub(crate) undelivered: OnceLock<CloseError>,
     /// Set if another member has evicted this one.
     pub(crate) eviction: OnceLock<Evicted>,
-    pub(crate) timings: super::timings::Timings,
+    pub(crate) timings: super::diagnostics::timings::Timings,
     /// The logical names of members, updated as they become known.
     pub(crate) names: Watch<HashMap<Uuid, Arc<str>>>,
     pub(crate) stats: Mutex<Stats>,
@@ -235,7 +235,7 @@ impl Shared {
 
     /// Records that the current task waits for the store, until the guard is dropped.
     #[cfg(feature = "store")]
-    pub(crate) fn wait_for_store(&self) -> super::waiting_tasks::WaitGuard<'_> {
+    pub(crate) fn wait_for_store(&self) -> super::app_tasks::waiting_tasks::WaitGuard<'_> {
         self.store_waits.begin(self.commands.next_op())
     }
 

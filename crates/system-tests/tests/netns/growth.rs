@@ -157,7 +157,7 @@ pub(crate) async fn run_visitor(name: &str, port: u16) {
     let _ = BufReader::new(tokio::io::stdin()).lines().next_line().await;
     // On a busy machine, the coordinator may confirm the leave too late.
     let result = channel.shutdown(TIMEOUT).await;
-    assert!(matches!(result, Ok(()) | Err(CloseError::Unconfirmed { .. })), "{result:?}");
+    assert!(matches!(result, Ok(()) | Err(CloseError::Unconfirmed(_))), "{result:?}");
 }
 
 fn await_ready(member: &mut Proc) {

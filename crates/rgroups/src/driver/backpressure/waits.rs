@@ -1,8 +1,8 @@
 //! Finds this member's readers whose tasks wait for flow control.
 
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::command_queue::Dest;
 use crate::driver::delivery::{Inbox, Source};
-use crate::driver::task_id::TaskId;
 use rgroups_core::node::Node;
 use rgroups_core::stack::size::TOTAL_ORDER_OVERHEAD;
 use rgroups_core::wire::route::{BlockedReader, Route, WaitStatus};

@@ -3,8 +3,8 @@
 
 use super::route_windows::{Dest, RouteWindows};
 use super::{Effort, Request};
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::delivery::Inbox;
-use crate::driver::task_id::TaskId;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
 use rgroups_core::wire::route::{Route, RouteKind};

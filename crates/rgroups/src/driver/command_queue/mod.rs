@@ -8,6 +8,7 @@ mod gate;
 mod replies;
 mod request;
 mod route_windows;
+pub(crate) mod size_limits;
 
 pub(crate) use self::direct_windows::DirectWindows;
 pub(crate) use self::gate::{Gate, Path};
@@ -16,9 +17,9 @@ pub(crate) use self::request::{Charge, Request, Verdict, Waiter};
 pub(crate) use self::route_windows::{Dest, RouteWindows};
 
 use self::gate::Parked;
-use super::lender::Lender;
-use super::send_counts::SendCounts;
-use super::task_id::TaskId;
+use super::app_tasks::send_counts::SendCounts;
+use super::app_tasks::task_id::TaskId;
+use super::runners::lender::Lender;
 use crate::Address;
 #[cfg(test)]
 use crate::driver::mutant::Mutant;

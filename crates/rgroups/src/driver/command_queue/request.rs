@@ -2,8 +2,8 @@
 
 use super::Dest;
 use crate::Inspection;
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::state::{ChunkQueue, SendProgress};
-use crate::driver::task_id::TaskId;
 use bytes::Bytes;
 use rgroups_core::node::QueueId;
 use rgroups_core::stack::app;

@@ -9,13 +9,13 @@ use super::receipt::{Claim, Reporter};
 use super::share::Loans;
 use super::{InboxLimits, SnapshotRole, Source};
 use crate::Address;
+use crate::driver::app_tasks::send_counts::{SendCounts, SendMark};
+use crate::driver::app_tasks::task_id::TaskId;
+use crate::driver::app_tasks::waiting_tasks::{Waiting, WaitingTasks};
 use crate::driver::command_queue::Caller;
 #[cfg(test)]
 use crate::driver::mutant::Mutant;
-use crate::driver::send_counts::{SendCounts, SendMark};
 use crate::driver::shared::Shared;
-use crate::driver::task_id::TaskId;
-use crate::driver::waiting_tasks::{Waiting, WaitingTasks};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::{Gap, Overflow};
 use rgroups_core::node::send_cost;

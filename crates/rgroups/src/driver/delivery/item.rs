@@ -2,9 +2,9 @@
 
 use super::Source;
 use super::share::Share;
+use crate::driver::app_tasks::work::Job;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
-use crate::driver::work::Job;
 use crate::types::gap::Gap;
 use crate::{Address, Event};
 use rgroups_core::node::send_cost;

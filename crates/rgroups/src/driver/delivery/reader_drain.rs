@@ -1,8 +1,8 @@
 //! The part of a shutdown in which streams consume the messages that had arrived.
 
 use super::Inbox;
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::shared::Shared;
-use crate::driver::task_id::TaskId;
 use crate::log::log;
 use rgroups_core::Time;
 use rgroups_core::wire::route::RouteKind;

@@ -3,8 +3,8 @@
 
 use super::Inbox;
 use super::inbox::Progress;
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::shared::Shared;
-use crate::driver::task_id::TaskId;
 use crate::log::log;
 use rgroups_core::Time;
 use rgroups_core::protocols::routes::{IN_ORDER, hash_of};

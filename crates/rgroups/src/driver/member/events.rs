@@ -3,8 +3,8 @@
 use super::{Member, Phase};
 use crate::driver::command_queue::Request;
 use crate::driver::delivery::Item;
-use crate::driver::report;
-use crate::driver::reporter::{add_topic_hashes, omit_redundant_history};
+use crate::driver::diagnostics::report;
+use crate::driver::diagnostics::reporter::{add_topic_hashes, omit_redundant_history};
 use crate::driver::shared::ChannelStatus;
 use crate::driver::state::StateResponder;
 use crate::log::log;

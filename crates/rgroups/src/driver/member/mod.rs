@@ -10,21 +10,25 @@ mod events;
 mod invariants;
 #[cfg(feature = "testing")]
 mod ledger;
+mod providers;
 mod stuck_readers;
+mod timer_deferral;
+mod transfers;
 
-use super::address_check::AddressCheck;
+pub(crate) use providers::Providers;
+
+use self::timer_deferral::TimerDeferral;
+use self::transfers::StateTransfers;
 use super::backpressure::Backpressure;
-use super::blocked_warnings::BlockedWarnings;
-use super::budget::Budget;
 use super::command_queue::Request;
+use super::diagnostics::address_check::AddressCheck;
+use super::diagnostics::blocked_warnings::BlockedWarnings;
+use super::diagnostics::budget::Budget;
+use super::diagnostics::report;
+use super::diagnostics::reporter::Reporter;
+use super::diagnostics::socket_errors::SocketErrors;
+use super::diagnostics::warnings::Warnings;
 use super::pending::{Open, Pending};
-use super::providers::Providers;
-use super::report;
-use super::reporter::Reporter;
-use super::socket_errors::SocketErrors;
-use super::timer_deferral::TimerDeferral;
-use super::transfers::StateTransfers;
-use super::warnings::Warnings;
 use crate::driver::delivery::{Router, StalledReaders};
 use crate::driver::shared::{Blocked, ChannelStatus, Shared};
 use crate::log::log;

@@ -3,7 +3,7 @@
 
 use super::Member;
 use crate::driver::delivery::{Excused, WaitingSenders};
-use crate::driver::report::accounts;
+use crate::driver::diagnostics::report::accounts;
 use crate::log::log;
 use crate::{Address, View};
 use rgroups_core::protocols::routes::hash_of;

@@ -1,7 +1,7 @@
 //! Tests members that only their tokio task runs. No thread stands by to take a member back, so a
 //! stalled runtime does not change who runs it.
 
-use crate::driver::task;
+use crate::driver::runners::task;
 use crate::rpc::CallOptions;
 use crate::{Channel, Config, Pump};
 use std::time::{Duration, Instant};

@@ -4,10 +4,10 @@
 
 use crate::driver::Member;
 use crate::driver::command_queue::Request;
-use crate::driver::lender::{Lender, State, TICK};
 use crate::driver::mutant::Mutant;
+use crate::driver::runners::lender::{Lender, State, TICK};
+use crate::driver::runners::task::Task;
 use crate::driver::runtime::first;
-use crate::driver::task::Task;
 use crate::sync::explorer::{advance, block_on, explore};
 use crate::testing::TestNet;
 use crate::topic::Topic;

@@ -61,7 +61,8 @@ impl Channel {
         timeout: Duration,
     ) -> Result<Outcome, CoordinationErrorKind> {
         let service = coop::charge_error(self.store()).await?;
-        let _timer = self.shared().timings.start(crate::driver::timings::Timed::Coordination);
+        let _timer =
+            self.shared().timings.start(crate::driver::diagnostics::timings::Timed::Coordination);
         let _wait = self.shared().wait_for_store();
         service.store.execute(request, timeout).await.map_err(CoordinationErrorKind::from_store)
     }

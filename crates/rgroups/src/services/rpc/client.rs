@@ -21,7 +21,7 @@ use super::{CallError, Method, ValueCall, Wait, one_way};
 use crate::codec::{self, Codec};
 use crate::coop;
 use crate::driver::command_queue::Path;
-use crate::driver::timings::Timed;
+use crate::driver::diagnostics::timings::Timed;
 use crate::types::error::refusal;
 use crate::{Address, Channel, Flags, ObjectValue};
 

@@ -11,8 +11,8 @@ use super::executor::Executor;
 use super::method::Limits;
 use super::request::{Accepted, Incoming};
 use super::service::Handler;
+use crate::driver::app_tasks::task_id::TaskId;
 use crate::driver::delivery::{Delivery, Inbox, Reader, Routes};
-use crate::driver::task_id::TaskId;
 use crate::log::log;
 use crate::panic::CatchDrop;
 

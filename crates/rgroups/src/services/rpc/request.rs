@@ -19,10 +19,10 @@ use super::dispatcher::Dispatcher;
 use super::queue::Deadline;
 use super::scheduler::{Demand, Refusal, ReplyControl, Slots};
 use super::service::{Handler, error};
+use crate::driver::app_tasks::work::Job;
 use crate::driver::command_queue::{self, Request};
 use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued, Uncharged};
 use crate::driver::runtime::Task;
-use crate::driver::work::Job;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
 
 /// The most bytes of running requests per method whose credit has been returned.

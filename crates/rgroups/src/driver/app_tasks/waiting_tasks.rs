@@ -1,6 +1,6 @@
 //! Records which tasks wait in an operation, for questions that the driver cannot answer in time.
 
-use super::task_id::TaskId;
+use crate::driver::app_tasks::task_id::TaskId;
 use rgroups_core::OpId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -18,7 +18,7 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     /// Returns an operation that was not cancelled.
-    pub(super) fn new(op: OpId) -> Self {
+    pub(in crate::driver) fn new(op: OpId) -> Self {
         Self { op, is_cancelled: false.into() }
     }
 
@@ -55,13 +55,13 @@ impl WaitingTasks {
         WaitGuard { tasks: self, task, waiting, is_complete: false }
     }
 
-    pub(super) fn tasks(&self) -> Vec<TaskId> {
+    pub(in crate::driver) fn tasks(&self) -> Vec<TaskId> {
         self.lock().keys().map(|(task, _)| *task).collect()
     }
 
     /// Returns the newest operation of `task`, which must be the current one.
     #[inline]
-    pub(super) fn newest_of(&self, task: TaskId) -> Option<Arc<Waiting>> {
+    pub(in crate::driver) fn newest_of(&self, task: TaskId) -> Option<Arc<Waiting>> {
         if self.count_of(task).load(Relaxed) == 0 {
             return None;
         }

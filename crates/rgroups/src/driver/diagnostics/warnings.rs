@@ -5,7 +5,7 @@
 //! during a view change. Later occurrences are counted and logged once a minute ("317 similar in
 //! the last minute").
 
-use super::report::escaped;
+use crate::driver::diagnostics::report::escaped;
 use crate::types::codes;
 use bytes::Bytes;
 use rgroups_core::Rejection;
@@ -23,7 +23,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The rate-limiting state of each cause. Its size is bounded by that of the [`ForeignTrafficLog`].
 #[derive(Debug, Default)]
-pub(super) struct Warnings {
+pub(in crate::driver) struct Warnings {
     trackers: VecMap<Cause, Tracker>,
     /// The wire format of this member.
     wire: Context,
@@ -62,19 +62,19 @@ enum State {
 
 /// A warning to log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Warning {
-    pub(super) code: &'static str,
-    pub(super) jgrp: Option<&'static str>,
-    pub(super) text: String,
+pub(in crate::driver) struct Warning {
+    pub(in crate::driver) code: &'static str,
+    pub(in crate::driver) jgrp: Option<&'static str>,
+    pub(in crate::driver) text: String,
 }
 
 impl Warnings {
-    pub(super) fn new(wire: Context) -> Self {
+    pub(in crate::driver) fn new(wire: Context) -> Self {
         Self { wire, ..Self::default() }
     }
 
     /// Returns the warnings that are due. `name` returns a member's name, escaped for display.
-    pub(super) fn lines(
+    pub(in crate::driver) fn lines(
         &mut self,
         now: Time,
         log: &ForeignTrafficLog,

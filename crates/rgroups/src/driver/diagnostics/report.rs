@@ -110,7 +110,7 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
 }
 
 /// Escapes text received from the network, so that it cannot inject terminal control sequences.
-pub(super) fn escaped(name: &[u8]) -> String {
+pub(in crate::driver) fn escaped(name: &[u8]) -> String {
     String::from_utf8_lossy(name).escape_debug().to_string()
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn founded(shared: &Shared, node: &Node, address: SocketAddr, how: &s
 
 /// Appends to the `reason` of a failed join the traffic that security has rejected, which may have
 /// included the coordinator's responses.
-pub(super) fn with_rejections(reason: &str, node: &Node) -> String {
+pub(in crate::driver) fn with_rejections(reason: &str, node: &Node) -> String {
     let mut text = reason.to_owned();
     for (why, (detail, _)) in &node.stack().foreign_traffic().rejected {
         if *why != Rejection::Replayed {
@@ -148,7 +148,7 @@ pub(super) fn with_rejections(reason: &str, node: &Node) -> String {
 }
 
 /// Returns the multicast and unicast credit accounts.
-pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
+pub(in crate::driver) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
     let lists = [Pool::Multicast, Pool::Unicast]
         .into_iter()
         .filter_map(|pool| node.stack().ask(|reply| Query::Credits(pool, reply)));

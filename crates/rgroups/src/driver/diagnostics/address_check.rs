@@ -3,8 +3,8 @@
 //! A member cannot change its address, because the others know it by that. A restart chooses again, so
 //! the member fails its liveness check.
 
-use super::shared::Shared;
 use crate::Config;
+use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::net::bind::BindChoice;
 use rgroups_core::{Group, Time};
@@ -47,12 +47,12 @@ impl AddressCheck {
         Self { config, choice, local, multicast_interface, due, state: State::Usable }
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    pub(in crate::driver) fn has_failed(&self) -> bool {
         self.state == State::Unusable
     }
 
     /// Runs the check if it is due. `listed` are the addresses that the discovery sources list.
-    pub(super) fn run(
+    pub(in crate::driver) fn run(
         &mut self,
         now: Time,
         group: &Group,

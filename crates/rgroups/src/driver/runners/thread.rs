@@ -3,8 +3,8 @@
 //! With a [`Lender`], the thread lends the member to a tokio runtime while the application exchanges
 //! light traffic, and otherwise runs it itself.
 
-use super::Member;
-use super::lender::Lender;
+use crate::driver::Member;
+use crate::driver::runners::lender::Lender;
 use std::sync::Arc;
 use std::{io, thread};
 

@@ -13,7 +13,7 @@ const MAX_LISTED: usize = 64;
 const REASON_LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(in crate::driver) struct History {
     view: Option<View>,
     changes: VecDeque<ViewChange>,
     /// The reasons for removals that no view has carried out yet.
@@ -27,7 +27,7 @@ fn is_fault(change: &ViewChange) -> bool {
 
 impl History {
     /// Records that `member` is about to be removed. Returns whether the reason is new.
-    pub(super) fn announce(&mut self, now: Time, member: Address, why: Removal) -> bool {
+    pub(in crate::driver) fn announce(&mut self, now: Time, member: Address, why: Removal) -> bool {
         self.announced.retain(|_, (_, at)| now.since(*at) < REASON_LIFETIME);
         let is_new = self.announced.get(&member).is_none_or(|(known, _)| match (known, &why) {
             // The earlier suspicion may have been false.
@@ -41,13 +41,19 @@ impl History {
     }
 
     /// Returns the members that `next` removes although they have not asked to leave.
-    pub(super) fn lost_in(&self, next: &View) -> Vec<Address> {
+    pub(in crate::driver) fn lost_in(&self, next: &View) -> Vec<Address> {
         let mut lost = self.view.as_ref().map(|view| view.diff(next).left).unwrap_or_default();
         lost.retain(|member| !matches!(self.announced.get(member), Some((Removal::Left, _))));
         lost
     }
 
-    pub(super) fn install(&mut self, now: Time, unix_ms: u64, local: Address, view: &View) {
+    pub(in crate::driver) fn install(
+        &mut self,
+        now: Time,
+        unix_ms: u64,
+        local: Address,
+        view: &View,
+    ) {
         self.announced.retain(|_, (_, at)| now.since(*at) < REASON_LIFETIME);
         let (mut joined, left) = match self.view.replace(view.clone()).map(|old| old.diff(view)) {
             Some(diff) => (diff.joined, diff.left),
@@ -70,7 +76,7 @@ impl History {
         }
     }
 
-    pub(super) fn changes(&self) -> impl Iterator<Item = &ViewChange> {
+    pub(in crate::driver) fn changes(&self) -> impl Iterator<Item = &ViewChange> {
         self.changes.iter()
     }
 }

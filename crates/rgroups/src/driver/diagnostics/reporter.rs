@@ -1,8 +1,8 @@
 //! Builds a member's [`MemberReport`], and tracks the membership events that it needs.
 
-use super::history::History;
-use super::report::inspect;
-use super::shared::Shared;
+use crate::driver::diagnostics::history::History;
+use crate::driver::diagnostics::report::inspect;
+use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::types::member_report::{
     Directions, MemberReport, NotReady, PeerReport, TopicReport, topic_hash,
@@ -13,6 +13,7 @@ use rgroups_core::protocols::gms::Departing;
 use rgroups_core::{Evidence, Suspicion, Time, VecMap};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 const MAX_PEERS: usize = 256;
 const MAX_TOPICS: usize = 32;
@@ -27,17 +28,17 @@ const FULL_HISTORY_MEMBERS: usize = 2;
 const MERGE_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Reporter {
-    pub(super) history: History,
+pub(in crate::driver) struct Reporter {
+    pub(in crate::driver) history: History,
     suspicions: u64,
     /// Whether the member was excluded and has not installed a view since.
-    pub(super) is_rejoining: bool,
+    pub(in crate::driver) is_rejoining: bool,
     /// When the member stopped staying out of its group, unless it has met another member since.
-    pub(super) returning_since: Option<Time>,
+    pub(in crate::driver) returning_since: Option<Time>,
 }
 
 impl Reporter {
-    pub(super) fn install(&mut self, shared: &Shared, now: Time, view: &View) {
+    pub(in crate::driver) fn install(&mut self, shared: &Shared, now: Time, view: &View) {
         self.is_rejoining = false;
         if view.members().len() > 1 {
             self.returning_since = None;
@@ -45,13 +46,13 @@ impl Reporter {
         self.history.install(now, shared.clock.wall_clock() / 1_000, shared.local, view);
     }
 
-    pub(super) fn suspected(&mut self, now: Time, suspicion: &Suspicion) {
+    pub(in crate::driver) fn suspected(&mut self, now: Time, suspicion: &Suspicion) {
         self.suspicions += 1;
         self.record_evidence(now, suspicion);
     }
 
     /// Records a suspicion that may not have been verified yet.
-    pub(super) fn record_evidence(&mut self, now: Time, suspicion: &Suspicion) {
+    pub(in crate::driver) fn record_evidence(&mut self, now: Time, suspicion: &Suspicion) {
         let by = Address(suspicion.by);
         let evidence =
             (suspicion.why != Evidence::ReportedByPeer).then(|| suspicion.why.to_string());
@@ -59,7 +60,12 @@ impl Reporter {
     }
 
     /// Records the announced removal of another member.
-    pub(super) fn departing(&mut self, shared: &Shared, now: Time, departing: &Departing) {
+    pub(in crate::driver) fn departing(
+        &mut self,
+        shared: &Shared,
+        now: Time,
+        departing: &Departing,
+    ) {
         let (member, by) = (Address(departing.member), Address(departing.by));
         let why = match departing.eviction_reason.clone() {
             Some(reason) => Removal::Evicted { by, reason },
@@ -76,7 +82,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn report(
+    pub(in crate::driver) fn report(
         &self,
         node: &Node,
         shared: &Shared,
@@ -152,7 +158,7 @@ fn worst_topics(
 }
 
 /// Lets an observer find this member's subscriptions to the topics that only other members list.
-pub(super) fn add_topic_hashes(shared: &Shared, report: &mut MemberReport) {
+pub(in crate::driver) fn add_topic_hashes(shared: &Shared, report: &mut MemberReport) {
     if report.topic_count > report.topics.len() as u64 {
         let names = shared.routes.topic_names(MAX_TOPIC_HASHES);
         report.topic_hashes = names.iter().map(|name| topic_hash(name)).collect();
@@ -161,7 +167,11 @@ pub(super) fn add_topic_hashes(shared: &Shared, report: &mut MemberReport) {
 
 /// Shortens a report for an observer, which gets the history from the oldest members. The others
 /// add only the reasons that they know.
-pub(super) fn omit_redundant_history(node: &Node, shared: &Shared, report: &mut MemberReport) {
+pub(in crate::driver) fn omit_redundant_history(
+    node: &Node,
+    shared: &Shared,
+    report: &mut MemberReport,
+) {
     if node.stack().group().rank(shared.local.0).is_some_and(|rank| rank >= FULL_HISTORY_MEMBERS) {
         report.history.retain(|c| c.removed.iter().any(|(_, why)| *why != Removal::Unknown));
         let needed = mentioned(&report.history);

@@ -3,8 +3,8 @@
 //! The methods of a [provider](crate::discovery::DiscoveryProvider) may block, so each provider
 //! runs on its own thread.
 
-use super::shared::Shared;
 use crate::discovery::Worker;
+use crate::driver::shared::Shared;
 use crate::log::log;
 use rgroups_core::node::RawEvent;
 use rgroups_core::plan::StackPlan;

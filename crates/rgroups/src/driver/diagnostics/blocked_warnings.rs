@@ -13,7 +13,7 @@ const MAX_SETS: usize = 64;
 
 /// The last warning for each set of blocking members.
 #[derive(Debug, Default)]
-pub(super) struct BlockedWarnings {
+pub(in crate::driver) struct BlockedWarnings {
     logged: BTreeMap<Vec<Address>, Logged>,
 }
 
@@ -27,7 +27,11 @@ struct Logged {
 impl BlockedWarnings {
     /// Records a send that is blocked by the members `by`. If it should be logged now, returns the
     /// number of suppressed warnings and the time since the last logged one.
-    pub(super) fn record(&mut self, now: Time, by: &[Address]) -> Option<(u64, Duration)> {
+    pub(in crate::driver) fn record(
+        &mut self,
+        now: Time,
+        by: &[Address],
+    ) -> Option<(u64, Duration)> {
         let mut by = by.to_vec();
         by.sort_unstable();
         if let Some(logged) = self.logged.get_mut(&by) {

@@ -1,6 +1,6 @@
 //! Rate-limited warnings about local socket errors that persist.
 
-use super::shared::Shared;
+use crate::driver::shared::Shared;
 use crate::log::log;
 use crate::net::SocketError;
 use rgroups_core::{Time, VecMap};
@@ -15,7 +15,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The recent errors, by operation.
 #[derive(Debug, Default)]
-pub(super) struct SocketErrors(VecMap<&'static str, Occurrences>);
+pub(in crate::driver) struct SocketErrors(VecMap<&'static str, Occurrences>);
 
 #[derive(Debug)]
 struct Occurrences {
@@ -27,7 +27,7 @@ struct Occurrences {
 impl SocketErrors {
     /// Records an error of the member bound to `local`, and logs it if a warning is due.
     #[cold]
-    pub(super) fn record(
+    pub(in crate::driver) fn record(
         &mut self,
         error: SocketError,
         now: Time,

@@ -1,7 +1,7 @@
 //! Compares the credit granted to other members with the application's memory budget.
 
-use super::report::accounts;
 use crate::Address;
+use crate::driver::diagnostics::report::accounts;
 use crate::driver::shared::Shared;
 use crate::log::log;
 use rgroups_core::node::Node;
@@ -27,7 +27,7 @@ impl Budget {
     }
 
     /// Logs a warning when the total credit of the other members starts to exceed the budget.
-    pub(super) fn check(&mut self, shared: &Shared, node: &Node) {
+    pub(in crate::driver) fn check(&mut self, shared: &Shared, node: &Node) {
         let others = accounts(node).filter(|a| Address(a.peer) != shared.local);
         let members = node.stack().group().members().iter();
         let sessions =

@@ -2,12 +2,12 @@
 //! (docs/internals/stack.md).
 //!
 //! The member's thread owns it. While the application exchanges light traffic, the thread lends it
-//! out: a [task](super::task) runs the turns for socket input and commands, and a sender that finds
+//! out: a [task](crate::driver::runners::task) runs the turns for socket input and commands, and a sender that finds
 //! the member idle runs one itself. The thread then stands by: it runs the turns for timers, and
 //! takes the member back if the runtime stalls, the traffic stops, or the traffic becomes heavy
 //! enough to be worth a thread.
 
-use super::member::{Member, Sockets, TurnSummary};
+use crate::driver::member::{Member, Sockets, TurnSummary};
 #[cfg(test)]
 use crate::driver::mutant::Mutant;
 use crate::sync::{Condvar, Mutex, MutexGuard};
@@ -18,7 +18,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 /// The interval at which the thread checks on a lent member.
-pub(super) const TICK: Duration = Duration::from_millis(10);
+pub(in crate::driver) const TICK: Duration = Duration::from_millis(10);
 /// The number of ticks with work but without a turn of the task that count as a stall.
 const STALL_TICKS: u8 = 2;
 /// The time without a request of the application after which the thread takes the member back.
@@ -41,14 +41,14 @@ pub(crate) struct Lender {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Slot {
-    pub(super) state: State,
+pub(in crate::driver) struct Slot {
+    pub(in crate::driver) state: State,
     /// `None` unless the task exists and has been polled.
-    pub(super) task: Option<Waker>,
+    pub(in crate::driver) task: Option<Waker>,
 }
 
 #[derive(Debug, Default)]
-pub(super) enum State {
+pub(in crate::driver) enum State {
     /// The thread has the member.
     #[default]
     Owned,
@@ -63,8 +63,8 @@ pub(super) enum State {
 
 /// A member that is lent to the runtime.
 #[derive(Debug)]
-pub(super) struct Loan {
-    pub(super) member: Box<Member>,
+pub(in crate::driver) struct Loan {
+    pub(in crate::driver) member: Box<Member>,
     status: Status,
     /// When the next turn is due.
     deadline: Option<Time>,
@@ -92,7 +92,7 @@ fn is_heavy(turn: &TurnSummary) -> bool {
 }
 
 impl Loan {
-    pub(super) fn is_active(&self) -> bool {
+    pub(in crate::driver) fn is_active(&self) -> bool {
         self.status == Status::Active
     }
 
@@ -121,19 +121,19 @@ impl Loan {
 }
 
 impl Lender {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Slot> {
+    pub(in crate::driver) fn lock(&self) -> MutexGuard<'_, Slot> {
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs a turn for the task, and returns whether the next one is due immediately.
-    pub(super) fn task_turn(&self, loan: &mut Loan, sockets: Sockets) -> bool {
+    pub(in crate::driver) fn task_turn(&self, loan: &mut Loan, sockets: Sockets) -> bool {
         (loan.has_task_run, loan.last_sender_turn) = (true, None);
         loan.turn(sockets, &self.standby)
     }
 
     /// Runs a turn for a request that the caller has just queued. Returns `false` if the task has to
     /// run one.
-    pub(super) fn sender_turn(&self) -> bool {
+    pub(in crate::driver) fn sender_turn(&self) -> bool {
         let Ok(mut slot) = self.slot.try_lock() else { return false };
         let State::Lent(loan) = &mut slot.state else { return false };
         let is_burst = |last| loan.member.now().since(last) < BURST_GAP;
@@ -146,7 +146,7 @@ impl Lender {
     }
 
     /// Ends any loan for good, because the task is gone.
-    pub(super) fn task_ended(&self) {
+    pub(in crate::driver) fn task_ended(&self) {
         let mut slot = self.lock();
         slot.task = None;
         if let State::Lent(loan) = &mut slot.state
@@ -162,7 +162,7 @@ impl Lender {
     }
 
     /// Runs the member on this thread until it ends, and lends it out when that is useful.
-    pub(super) fn run(self: Arc<Self>, mut member: Box<Member>) {
+    pub(in crate::driver) fn run(self: Arc<Self>, mut member: Box<Member>) {
         let _end = EndOnDrop(&self);
         let mut keep_until = Time::ZERO;
         while member.wait_and_turn(None) {
@@ -191,7 +191,12 @@ impl Lender {
     }
 
     /// Hands the member to the task.
-    pub(super) fn begin_loan(self: &Arc<Self>, slot: &mut Slot, member: Box<Member>, task: &Waker) {
+    pub(in crate::driver) fn begin_loan(
+        self: &Arc<Self>,
+        slot: &mut Slot,
+        member: Box<Member>,
+        task: &Waker,
+    ) {
         let start = member.now();
         member.shared().commands.set_borrower(Some((Arc::clone(self), task.clone())));
         slot.state = State::Lent(Loan {

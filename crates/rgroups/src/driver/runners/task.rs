@@ -1,7 +1,7 @@
-//! The tokio task that runs a member while its thread has [lent](super::lender) it out.
+//! The tokio task that runs a member while its thread has [lent](crate::driver::runners::lender) it out.
 
-use super::lender::{Lender, State};
-use super::member::{Member, Sockets};
+use crate::driver::member::{Member, Sockets};
+use crate::driver::runners::lender::{Lender, State};
 use crate::log::log;
 use mio::Registry;
 use std::io;
@@ -37,14 +37,14 @@ fn watch(member: &Member) -> io::Result<AsyncFd<Arc<Registry>>> {
     Ok(unsafe { AsyncFd::register_with_interest(member.registry(), Interest::READABLE) }?)
 }
 
-pub(super) struct Task {
+pub(in crate::driver) struct Task {
     lender: Arc<Lender>,
     /// Registered only during a loan, so that input does not also wake the runtime otherwise.
     sockets: Option<AsyncFd<Arc<Registry>>>,
 }
 
 impl Task {
-    pub(super) fn new(lender: Arc<Lender>) -> Self {
+    pub(in crate::driver) fn new(lender: Arc<Lender>) -> Self {
         Self { lender, sockets: None }
     }
 }

@@ -1,6 +1,6 @@
 //! Lets a task find out whether it has sent a message since an earlier point.
 
-use super::task_id::TaskId;
+use crate::driver::app_tasks::task_id::TaskId;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
@@ -41,7 +41,7 @@ impl SendCounts {
 
     /// Counts a send of the current task. Calls must not overlap.
     #[inline]
-    pub(super) fn record(&self) {
+    pub(in crate::driver) fn record(&self) {
         let task = TaskId::current();
         let bucket = self.bucket(task);
         bucket.last_sender.store(task.0, Relaxed);
@@ -49,12 +49,12 @@ impl SendCounts {
     }
 
     /// Returns the present point of `task`, which must be the current one.
-    pub(super) fn mark(&self, task: TaskId) -> SendMark {
+    pub(in crate::driver) fn mark(&self, task: TaskId) -> SendMark {
         SendMark { task, count: self.bucket(task).count.load(Acquire) }
     }
 
     /// Returns whether `task`, which must be the current one, has certainly sent since `mark`.
-    pub(super) fn has_sent_since(&self, task: TaskId, mark: SendMark) -> bool {
+    pub(in crate::driver) fn has_sent_since(&self, task: TaskId, mark: SendMark) -> bool {
         let bucket = self.bucket(task);
         mark.task == task
             && bucket.count.load(Acquire) != mark.count

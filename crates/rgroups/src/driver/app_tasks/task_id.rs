@@ -15,7 +15,7 @@ thread_local! {
 /// A tokio task, a thread outside any task, a [`separate_task`], a task of [another
 /// executor](with_task_id), or all handlers of one RPC method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TaskId(pub(super) u64);
+pub(crate) struct TaskId(pub(in crate::driver) u64);
 
 impl TaskId {
     #[inline]
