@@ -98,11 +98,16 @@ const REPEAT: TimerKey = TimerKey(1);
 /// Drops the suspicions of other members once they are no longer repeated, because the message
 /// that withdraws one may be lost.
 const EXPIRE: TimerKey = TimerKey(2);
+/// Closes the connection to the former neighbour.
+const END_OVERLAP: TimerKey = TimerKey(3);
 /// Base of the timer keys for searches. The connection id is added to it.
 const SEARCH: u64 = 16;
 
 /// Delay before reconnecting to a neighbour that closed gracefully but is still a member.
 const GRACE: Duration = Duration::from_secs(2);
+/// How long a former neighbour is still watched. Its new monitor is a joiner, which watches nobody until
+/// it has its first view.
+const OVERLAP: Duration = Duration::from_secs(5);
 /// The number of members that first learn of an accusation in a large TCP group.
 const FIRST_RECIPIENTS: usize = 8;
 /// Interval between requests for a neighbour's unknown address.
@@ -119,6 +124,8 @@ pub struct FdSock2 {
     /// Set if the protocol is FD_SOCK.
     announced: Option<AnnouncedPorts>,
     watch: Watch,
+    /// The connection to the member that was the neighbour before a recent join.
+    former_watch: Option<(Uuid, ConnId)>,
     /// Searches in progress. A search tries each monitor port of a member in turn, either to watch
     /// the member or to check that it still listens.
     searches: Vec<PortScan>,
@@ -536,7 +543,32 @@ impl FdSock2 {
         if self.accused.is_empty() {
             cx.disarm(REPEAT);
         }
+        self.keep_former_watch(cx);
         self.update_neighbour(cx);
+    }
+
+    /// Keeps the connection to a neighbour that a new view has only moved further away. If that is the
+    /// coordinator and it crashes before it has answered the joiner, nobody else would notice.
+    fn keep_former_watch(&mut self, cx: &mut Cx<'_>) {
+        if self.former_watch.is_some_and(|(member, _)| !cx.is_member(member)) {
+            self.end_former_watch(cx);
+        }
+        if let Watch::Connected { neighbour, conn } = self.watch
+            && cx.is_member(neighbour)
+            && self.ring(cx.group()).1.is_some_and(|wanted| wanted != neighbour)
+        {
+            self.end_former_watch(cx);
+            self.former_watch = Some((neighbour, conn));
+            self.watch = Watch::None;
+            cx.arm(END_OVERLAP, cx.now + OVERLAP);
+        }
+    }
+
+    fn end_former_watch(&mut self, cx: &mut Cx<'_>) {
+        if let Some((_, conn)) = self.former_watch.take() {
+            self.stream(StreamOp::Close { conn }, cx);
+            cx.disarm(END_OVERLAP);
+        }
     }
 
     fn on_frame(&mut self, peer: SocketAddr, frame: Bytes, cx: &mut Cx<'_>) {
@@ -580,6 +612,14 @@ impl FdSock2 {
     }
 
     fn on_closed(&mut self, conn: ConnId, graceful: bool, cx: &mut Cx<'_>) {
+        if let Some((member, _)) = self.former_watch.take_if(|(_, former)| *former == conn) {
+            cx.disarm(END_OVERLAP);
+            let may_be_deliberate = self.announced.is_none() && !cx.group().wire.announces_close();
+            if !graceful && !may_be_deliberate && !self.is_proxied(member) {
+                self.on_failure_evidence(member, Evidence::ConnectionClosed, cx);
+            }
+            return;
+        }
         match self.watch {
             Watch::Connected { neighbour, conn: watched } if watched == conn => {
                 if graceful || self.is_proxied(neighbour) {
@@ -640,6 +680,7 @@ impl Protocol for FdSock2 {
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
         self.leaving = true;
+        self.end_former_watch(cx);
         self.update_neighbour(cx);
         for search in core::mem::take(&mut self.searches) {
             self.stream(StreamOp::Close { conn: search.conn }, cx);
@@ -711,6 +752,7 @@ impl Protocol for FdSock2 {
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.leaving = false,
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.leaving = true;
+                self.end_former_watch(cx);
                 self.update_neighbour(cx);
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(_))) => {
@@ -756,6 +798,7 @@ impl Protocol for FdSock2 {
                     }
                 }
             }
+            END_OVERLAP => self.end_former_watch(cx),
             REPEAT => self.announce_to(None, cx),
             EXPIRE => {
                 cx.mark_if(Mark::ReportedSuspicionExpired, || {
