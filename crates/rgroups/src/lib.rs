@@ -190,6 +190,10 @@ pub use types::stats::{ForeignTraffic, Stability, Suspicion, Window};
 mod guide {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
+    #[doc = include_str!("../../../docs/README.md")]
+    struct Introduction;
+    #[doc = include_str!("../../../docs/guide/from-redis-nats-etcd.md")]
+    struct FromRedisNatsEtcd;
     #[doc = include_str!("../../../docs/guide/tutorial.md")]
     struct Tutorial;
     #[doc = include_str!("../../../docs/guide/sharing-work.md")]
@@ -208,12 +212,16 @@ mod guide {
     struct Discovery;
     #[doc = include_str!("../../../docs/guide/drivers.md")]
     struct Drivers;
+    #[doc = include_str!("../../../docs/guide/extending.md")]
+    struct Extending;
     #[doc = include_str!("../../../docs/guide/flow-control.md")]
     struct FlowControl;
     #[doc = include_str!("../../../docs/guide/java.md")]
     struct Java;
     #[doc = include_str!("../../../docs/guide/membership.md")]
     struct Membership;
+    #[doc = include_str!("../../../docs/guide/networks.md")]
+    struct Networks;
     #[doc = include_str!("../../../docs/guide/operations.md")]
     struct Operations;
     #[doc = include_str!("../../../docs/guide/partitions.md")]
