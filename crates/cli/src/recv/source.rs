@@ -23,6 +23,16 @@ pub(super) enum Incoming {
     Topic(Item<Json>),
 }
 
+/// Warns if `topic` looks like a pattern of Redis, NATS or MQTT. It is still a valid name.
+fn warn_of_wildcard(topic: &str) {
+    if topic.contains('*') || topic.ends_with(['>', '#']) {
+        crate::output::warning(&format!(
+            "topics have no wildcards, so this receives only the topic named {topic:?}; \
+             use --prefix for all topics under a prefix"
+        ));
+    }
+}
+
 impl Source {
     /// Joins the cluster. The source has all messages from the first view on.
     pub(super) async fn join(args: &RecvArgs) -> Result<(Channel, Self), Failure> {
@@ -30,6 +40,9 @@ impl Source {
             let (ch, events) = join::join(&args.cluster, &args.join).await?;
             return Ok((ch, Self::Raw(events)));
         };
+        if let Some(topic) = &args.topic {
+            warn_of_wildcard(topic);
+        }
         let mut builder = join::builder(&args.join)?.administrative();
         let subscription = match args.prefix {
             Some(_) => builder.subscribe_prefix(name),

@@ -156,6 +156,16 @@ fn recv_shows_values_headers_and_gaps() {
 }
 
 #[test]
+fn recv_warns_of_a_wildcard() {
+    let net = Net::tcp(RGROUPS);
+    for (topic, warns) in [("--topic=room/*", true), ("--topic=room/1", false)] {
+        let receiver = start_text(&net, &["recv", "demo", topic]);
+        assert!(eventually(TIMEOUT, || receiver.stderr().contains("** view")));
+        assert_eq!(receiver.stderr().contains("use --prefix"), warns, "{}", receiver.stderr());
+    }
+}
+
+#[test]
 fn recv_with_a_prefix_names_the_topic_of_each_message() {
     let net = Net::tcp(RGROUPS);
     let mut as_json = net.start("recv", "J", &["--prefix=room/", "--count=2"]);
