@@ -140,10 +140,6 @@ impl Config {
         Ok(())
     }
 
-    pub(crate) fn shares_directory(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| replica.is_shared)
-    }
-
     /// Returns the interval of the leader's heartbeats.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.election_timeout / 5

@@ -50,6 +50,7 @@ pub use self::network::fuzz_network;
 pub use self::status::{
     Availability, ConflictingStore, Metrics, ParseStoreIdError, Role, Status, StoreId, Voter,
 };
+pub use self::storage::LOCKED_FILES;
 #[cfg(feature = "testing")]
 pub use self::storage::SimulatedDisk;
 pub use self::transaction::{Comparison, EntryWrite, Transaction};

@@ -127,7 +127,16 @@ pub(crate) enum Life {
     /// It is leaving, and should not wait any longer for a standby to copy the store.
     Overdue,
     /// It is only a client, because another member holds the lock of their shared data directory.
-    AwaitingDirectory,
+    AwaitingDirectory {
+        /// That member, if the lock file names it.
+        holder: Option<Uuid>,
+    },
+}
+
+impl Life {
+    pub(crate) fn awaits_directory(self) -> bool {
+        matches!(self, Self::AwaitingDirectory { .. })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

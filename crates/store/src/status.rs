@@ -134,6 +134,8 @@ pub struct Status {
     pub corrupt_replicas: Vec<String>,
     /// The names of the replicas whose states differ, while no majority shows which one is damaged.
     pub disputed_replicas: Vec<String>,
+    /// Without a quorum: the members that are silent, but still hold the lock of a shared directory.
+    pub silent_holders: Vec<Uuid>,
     /// The part of this member.
     pub role: Role,
     /// The id of this member's latest session.

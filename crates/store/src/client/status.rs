@@ -142,6 +142,9 @@ impl StatusTracker {
             _ => Role::Standby,
         };
         status.availability = self.availability(cx, peers, &mut status, now);
+        if status.availability == Availability::NoQuorum {
+            status.silent_holders = peers.silent_holders(now);
+        }
         drop(network);
         *lock(&cx.metrics) = metrics;
         if status != self.status {
@@ -175,10 +178,10 @@ impl StatusTracker {
             };
         }
         // A voter with a shared directory returns in another member, which is like a failover.
-        let may_be_takeover =
-            cx.config.shares_directory() && self.connected_at.is_some_and(|at| now < at + grace);
-        let expects_majority = peers.has_majority(now)
-            || may_be_takeover && self.status.availability == Availability::Available;
+        let was_just_available = self.status.availability == Availability::Available
+            && self.connected_at.is_some_and(|at| now < at + grace);
+        let expects_majority =
+            peers.has_majority(now) || was_just_available && peers.has_successors();
         if expects_majority && !peers.has_store_stalled(now) {
             return match self.connected_at {
                 Some(at) if at == now => Availability::Available,

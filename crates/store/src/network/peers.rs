@@ -12,7 +12,7 @@ use crate::{Time, ViewMember};
 
 /// The maximum number of peers.
 const MAX_PEERS: usize = 4096;
-/// How long a silent peer is remembered, unless it is a voter.
+/// How long a silent peer is remembered, unless it is a voter or may take one over.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -169,14 +169,44 @@ impl Peers {
 
     /// Returns whether this member is only a client, because another one uses its data directory.
     pub(crate) fn awaits_directory(&self) -> bool {
-        self.own().life == Life::AwaitingDirectory
+        self.own().life.awaits_directory()
+    }
+
+    /// Returns whether `member` was last known to wait for a shared directory, or to be opening it.
+    fn is_successor(&self, member: Uuid) -> bool {
+        let Some(Peer { presence, .. }) = self.peers.get(&member) else { return false };
+        let is_opening =
+            presence.life == Life::Running && presence.version > 0 && presence.replica.is_none();
+        (presence.life.awaits_directory() || is_opening)
+            && self.view.iter().any(|other| other.address == member && other.is_replica)
+    }
+
+    /// Returns whether a member of the view may take over the shared directory of a voter that stops.
+    pub(crate) fn has_successors(&self) -> bool {
+        self.peers.keys().any(|member| self.is_successor(*member))
+    }
+
+    /// Returns the members that are silent, although a live member finds that they still hold the lock
+    /// of its shared directory. Their processes exist, and so do their copies.
+    pub(crate) fn silent_holders(&self, now: Time) -> Vec<Uuid> {
+        let mut holders = Vec::new();
+        for (member, peer) in &self.peers {
+            if let Life::AwaitingDirectory { holder: Some(holder) } = peer.presence.life
+                && !self.is_silent(*member, now)
+                && self.is_silent(holder, now)
+                && !holders.contains(&holder)
+            {
+                holders.push(holder);
+            }
+        }
+        holders
     }
 
     /// Returns whether a replica of the view is not silent, and has announced what it holds. One that
     /// awaits its directory holds nothing.
     pub(super) fn knows_holding(&self, member: Uuid, now: Time) -> bool {
         let Some(Peer { presence, .. }) = self.peers.get(&member) else { return false };
-        let has_announced = presence.replica.is_some() || presence.life == Life::AwaitingDirectory;
+        let has_announced = presence.replica.is_some() || presence.life.awaits_directory();
         has_announced && !self.is_silent(member, now)
     }
 
@@ -250,10 +280,17 @@ impl Peers {
         self.own().replica.as_ref().is_some_and(ReplicaInfo::has_stalled)
     }
 
-    /// Returns an older member of the view that uses the replica id of this one.
-    pub(crate) fn duplicate(&self, id: NodeId, now: Time) -> Option<Live<'_>> {
+    /// Returns an older member of the view that uses the replica id of this one, and is none of the
+    /// `predecessors` that have used its directory.
+    pub(crate) fn duplicate(
+        &self,
+        id: NodeId,
+        predecessors: &[Uuid],
+        now: Time,
+    ) -> Option<Live<'_>> {
         let older = self.view.iter().take_while(|member| member.address != self.local);
         older
+            .filter(|member| !predecessors.contains(&member.address))
             .filter_map(|member| self.live(member.address, now))
             .find(|live| live.info.id == id && !live.info.has_failed())
     }
@@ -305,6 +342,7 @@ impl Peers {
     pub(super) fn forget(&mut self, now: Time) -> Vec<Uuid> {
         let mut forgotten: Vec<Uuid> = self.peers.keys().copied().collect();
         forgotten.retain(|member| self.quiet_for(*member, now) > Some(FORGET_AFTER));
+        forgotten.retain(|member| !self.is_successor(*member));
         if !forgotten.is_empty()
             && let Some((latest, copy)) = self.latest()
         {

@@ -48,7 +48,7 @@ use crate::message::{
     ToClient, ToLeader,
 };
 use crate::state::Snapshot;
-use crate::storage::{Meta, Storage, Stored, Write};
+use crate::storage::{DirectoryLock, Meta, Storage, Stored, Write};
 use crate::{Notice, ReplicaConfig, StoreId, Time, runtime};
 
 /// The number of entries by which a replica may lag and still count as caught up.
@@ -121,8 +121,10 @@ struct Replica {
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
     unrivalled_at: Time,
-    /// Until this time, a peer with this replica's id may be the previous user of its shared directory.
-    takeover_until: Time,
+    /// The lock of the shared directory, once this member has it.
+    directory_lock: Option<DirectoryLock>,
+    /// The members that have held that lock while this one waited for it. They had this replica's id.
+    predecessors: Vec<Uuid>,
 }
 
 fn new_id() -> NodeId {
@@ -153,7 +155,8 @@ pub(crate) fn spawn(
         has_only_pin: false,
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
-        takeover_until: Time::ZERO,
+        directory_lock: None,
+        predecessors: Vec::new(),
     };
     runtime::spawn(async move {
         replica.supervise(inputs).await;
@@ -164,6 +167,9 @@ pub(crate) fn spawn(
 
 impl Replica {
     async fn open(&mut self) -> Result<()> {
+        if let Some(lock) = &self.directory_lock {
+            lock.record_holder(self.cx.local).await?;
+        }
         let (storage, mut stored) =
             Storage::open(&self.config.medium, self.cx.sync_timer.clone()).await?;
         self.storage = storage;
@@ -318,10 +324,9 @@ impl Replica {
         {
             self.last_voters.clone_from(&copy.voters);
         }
-        if now < self.takeover_until {
+        let Some(original) = peers.duplicate(self.meta.id, &self.predecessors, now) else {
             return Ok(());
-        }
-        let Some(original) = peers.duplicate(self.meta.id, now) else { return Ok(()) };
+        };
         // The failure must not count as one of the other replica.
         self.meta.id = new_id();
         Err(ReplicaError::CopiedDirectory { original: original.info.node.name.clone() })

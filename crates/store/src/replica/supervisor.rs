@@ -69,8 +69,8 @@ impl Replica {
     async fn run_and_reopen(&mut self, opening: Opening, inputs: &mut Inputs) -> ControlFlow<()> {
         let cx = Arc::clone(&self.cx);
         let mut backoff = cx.config.election_timeout;
-        if let Opening::InUse(lock) = opening
-            && let Err(error) = self.take_over(lock, inputs).await?
+        if let Opening::InUse(waiting) = opening
+            && let Err(error) = self.take_over(waiting, inputs).await?
         {
             self.handle_failure(error, true, &mut backoff, inputs).await?;
         }

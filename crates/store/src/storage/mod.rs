@@ -3,6 +3,7 @@
 
 mod database;
 mod directory_lock;
+mod disk_thread;
 mod journal;
 mod quarantine;
 mod reopening;
@@ -32,6 +33,9 @@ use crate::corruption::Corruption;
 use crate::message::Identity;
 use crate::replica::types::{Entry, LogId, NodeId, SnapshotMeta, Vote};
 use crate::state::{Snapshot, State};
+
+/// The files of a data directory on which a replica holds locks.
+pub const LOCKED_FILES: [&str; 3] = [directory_lock::FILE, database::FILE, journal::FILE];
 
 /// The maximum number of jobs in one transaction.
 const MAX_BATCH: usize = 1024;
@@ -97,23 +101,17 @@ impl Storage {
         match medium {
             Medium::Memory => Ok((Self::default(), Stored::default())),
             Medium::Directory(path) => {
-                let (sender, opened) = oneshot::channel();
                 let path = path.clone();
                 let salt = crate::runtime::random() as u32;
-                let work = move || match Database::open_directory(&path, salt) {
-                    Ok((database, stored)) => {
-                        let _ = sender.send(Ok(stored));
-                        write_blocking(database, jobs, &failure, &timer);
-                    }
-                    Err(why) => drop(sender.send(Err(why))),
-                };
-                let thread = std::thread::Builder::new().name("rgroups disk".into()).spawn(work);
-                thread.map_err(|error| {
-                    io::Error::other(format!("failed to start the disk thread: {error}"))
-                })?;
-                let stored =
-                    opened.await.map_err(|_| io::Error::other("the disk thread has panicked"))?;
-                Ok((storage, stored?))
+                let opening =
+                    disk_thread::start(move |result| match Database::open_directory(&path, salt) {
+                        Ok((database, stored)) => {
+                            let _ = result.send(Ok(stored));
+                            write_blocking(database, jobs, &failure, &timer);
+                        }
+                        Err(why) => drop(result.send(Err(why))),
+                    });
+                Ok((storage, opening.await?))
             }
             #[cfg(feature = "testing")]
             Medium::Simulated(disk) => {

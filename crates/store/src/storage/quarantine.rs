@@ -5,9 +5,8 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use tokio::sync::oneshot;
-
 use super::database::{create_private, sync_directory, write_backup};
+use super::disk_thread;
 use crate::Medium;
 use crate::corruption::Corruption;
 use crate::state::Snapshot;
@@ -47,11 +46,8 @@ pub(crate) async fn quarantine(
     match medium {
         Medium::Memory => Ok(()),
         Medium::Directory(path) => {
-            let (sender, result) = oneshot::channel();
             let path = path.clone();
-            let work = move || drop(sender.send(mark(&path, &reason, salvaged.as_ref())));
-            std::thread::Builder::new().name("rgroups disk".into()).spawn(work)?;
-            result.await.map_err(|_| io::Error::other("the disk thread has panicked"))?
+            disk_thread::run(move || mark(&path, &reason, salvaged.as_ref())).await
         }
         #[cfg(feature = "testing")]
         Medium::Simulated(disk) => {

@@ -4,9 +4,8 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use tokio::sync::oneshot;
-
 use super::database::{self, create_private};
+use super::disk_thread;
 use crate::{MAX_OPERATION_BYTES, Medium};
 
 const TRIAL_FILE: &str = "trial.tmp";
@@ -32,13 +31,10 @@ pub(super) fn reload_cache(file: &fs::File) -> io::Result<()> {
 /// on a full volume can often be opened, but its replica would fail again at once.
 pub(crate) async fn check_space(medium: &Medium) -> io::Result<()> {
     let Medium::Directory(path) = medium.clone() else { return Ok(()) };
-    let (sender, result) = oneshot::channel();
-    std::thread::Builder::new().name("rgroups disk".into()).spawn(move || {
-        let _ = sender.send(write_trial_file(&path).map_err(|error| {
-            format!("cannot write to the data directory {}: {error}", path.display())
-        }));
-    })?;
-    result.await.map_err(io::Error::other)?.map_err(io::Error::other)
+    let directory = path.clone();
+    disk_thread::run(move || write_trial_file(&directory)).await.map_err(|error| {
+        io::Error::other(format!("cannot write to the data directory {}: {error}", path.display()))
+    })
 }
 
 fn write_trial_file(directory: &Path) -> io::Result<()> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use redb::{BackendError, StorageBackend};
+use rgroups_wire::Uuid;
 use tokio::sync::mpsc;
 
 use super::database::{Database, attempt, open_redb};
@@ -36,25 +37,34 @@ pub struct SimulatedDisk {
     latency: Arc<Mutex<Latency>>,
     /// Whether a member holds the [`SimulatedLock`].
     is_locked: Arc<AtomicBool>,
+    /// The content of the lock file.
+    holders: Arc<Mutex<Vec<Uuid>>>,
 }
 
 /// The [`DirectoryLock`](super::DirectoryLock) of a simulated disk.
 #[derive(Debug)]
 pub(crate) struct SimulatedLock {
     is_locked: Arc<AtomicBool>,
-    is_held: bool,
+    holders: Arc<Mutex<Vec<Uuid>>>,
+    is_held: AtomicBool,
 }
 
 impl SimulatedLock {
-    pub(super) fn try_acquire(&mut self) -> bool {
-        self.is_held = self.is_held || !self.is_locked.swap(true, Ordering::Relaxed);
-        self.is_held
+    pub(super) fn try_acquire(&self) -> bool {
+        if !self.is_locked.swap(true, Ordering::Relaxed) {
+            self.is_held.store(true, Ordering::Relaxed);
+        }
+        self.is_held.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn holders(&self) -> MutexGuard<'_, Vec<Uuid>> {
+        lock(&self.holders)
     }
 }
 
 impl Drop for SimulatedLock {
     fn drop(&mut self) {
-        if self.is_held {
+        if *self.is_held.get_mut() {
             self.is_locked.store(false, Ordering::Relaxed);
         }
     }
@@ -179,7 +189,11 @@ impl SimulatedDisk {
     }
 
     pub(super) fn directory_lock(&self) -> SimulatedLock {
-        SimulatedLock { is_locked: Arc::clone(&self.is_locked), is_held: false }
+        SimulatedLock {
+            is_locked: Arc::clone(&self.is_locked),
+            holders: Arc::clone(&self.holders),
+            is_held: AtomicBool::new(false),
+        }
     }
 
     /// Completes the syncs that have been requested.

@@ -196,6 +196,12 @@ impl Diagnose for CoordinationError {
             {
                 Some("retry with a longer timeout".to_owned())
             }
+            CoordinationErrorKind::Unavailable(status) if !status.silent_holders.is_empty() => {
+                Some(
+                    "look for a stopped or traced process that has the directory's store.lock open"
+                        .to_owned(),
+                )
+            }
             _ => codes::remedy(self.code()),
         }
     }

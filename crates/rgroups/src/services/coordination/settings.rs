@@ -5,15 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rgroups_core::protocols::datagram::DatagramConfig;
-use rgroups_store::{Config, Founders, Medium, ReplicaConfig};
+use rgroups_store::{Config, Founders, LOCKED_FILES, Medium, ReplicaConfig};
 
 use super::service::StoreService;
 use crate::channel::{Extension, Owner, Wait};
 use crate::driver::shared::Shared;
 use crate::{ChannelBuilder, ConnectError, StoreId};
-
-/// The files of a data directory whose locks a forked child would keep alive.
-const LOCKED_FILES: [&str; 3] = ["store.lock", "store.redb", "store.journal"];
 
 /// The store settings of a member that uses the store.
 #[derive(Clone, Debug, Default)]
@@ -137,7 +134,8 @@ impl ChannelBuilder {
     /// The directory is one replica, so [`Self::voters`] counts directories and not members. The member
     /// that holds the directory's file lock runs the replica, and the others are
     /// [clients](crate::StoreRole::Client). When that member leaves or its process ends, another one
-    /// takes the replica over within a fifth of the [election timeout](Self::election_timeout).
+    /// gets the lock within a fifth of the [election timeout](Self::election_timeout). It then loads the
+    /// directory like a restarted replica, and operations that need this voter wait for that.
     ///
     /// The directory must be on a local file system. A join fails if its member gets the lock and cannot
     /// use the directory. A member that finds this out at a takeover logs RG0929, and continues as a
@@ -228,8 +226,9 @@ impl ChannelBuilder {
     /// while the store is not [available](crate::Availability) to this member. Default: a minority
     /// continues to send.
     ///
-    /// A member notices a partition after about two election timeouts, so this is no substitute for a
-    /// lock. Implies [`Self::store_client`].
+    /// A member notices a partition after about two election timeouts, or six with
+    /// [shared directories](Self::shared_data_dir), so this is no substitute for a lock. Implies
+    /// [`Self::store_client`].
     pub fn require_quorum(self) -> Self {
         self.with_store(|store| store.requires_quorum = true)
     }

@@ -61,6 +61,8 @@ pub struct StoreStatus {
     /// The stores of a conflict, including this member's, ordered by id. Empty unless this member
     /// knows of several stores; see [`Channel::resolve_store_conflict`].
     pub conflict: Vec<ConflictingStore>,
+    /// Without a quorum: the members that are silent, but still hold the lock of a shared directory.
+    pub(super) silent_holders: Vec<Address>,
 }
 
 /// A voter of the store.
@@ -134,6 +136,7 @@ impl StoreStatus {
             role: status.role,
             session: status.session,
             conflict: status.conflict,
+            silent_holders: status.silent_holders.into_iter().map(Address).collect(),
             state_losses: status.state_losses,
             is_ready: status.is_settled && availability == Availability::Available,
         }
@@ -181,6 +184,15 @@ impl StoreStatus {
         Ok(())
     }
 
+    /// Names a process whose copy of the store is intact but out of reach, if there is one.
+    fn describe_silent_holder(&self) -> Option<String> {
+        let holder = Named(*self.silent_holders.first()?);
+        Some(format!(
+            "{holder} holds the lock of a shared data directory, but does not respond; resume or \
+             kill its process, and another worker takes the directory over"
+        ))
+    }
+
     fn names(&self, is_reachable: bool) -> String {
         let voters = self.voters.iter().filter(|voter| voter.is_reachable == is_reachable);
         voters.map(|voter| printable(&voter.name)).collect::<Vec<_>>().join(", ")
@@ -189,6 +201,9 @@ impl StoreStatus {
     fn fmt_availability(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (reachable, missing) = (self.names(true), self.names(false));
         let (count, target) = (self.reachable_voters(), self.target_voters);
+        if let Some(holder) = self.describe_silent_holder() {
+            return write!(f, "no quorum: {holder}");
+        }
         match self.availability {
             Availability::Conflict if self.id.is_none() => f.write_str("no store is selected"),
             Availability::Conflict => f.write_str(
@@ -492,12 +507,19 @@ impl Channel {
     /// meet the new store, and until then both sides may grant the same lock.
     ///
     /// # Errors
-    /// Fails with [`Refused`](Kind::Refused) if a majority of the voters is reachable, or if no copy is
-    /// and `allow_empty` is `false`. Fails with [`Unavailable`](Kind::Unavailable) if no replica is.
+    /// Fails with [`Refused`](Kind::Refused) if a majority of the voters is reachable, if no copy is and
+    /// `allow_empty` is `false`, or if a silent process still holds a
+    /// [shared directory](crate::ChannelBuilder::shared_data_dir). Fails with
+    /// [`Unavailable`](Kind::Unavailable) if no replica is reachable.
     ///
     /// # Cancel safety
     /// Dropping the future may not prevent the recovery.
     pub async fn recover_store(&self, allow_empty: bool) -> Result<StoreCopy, CoordinationError> {
+        if let Some(holder) = self.store_status().and_then(|status| status.describe_silent_holder())
+        {
+            let refusal = Kind::Refused(holder).during("recover the store".to_owned());
+            return coop::charge_error(Err(refusal)).await;
+        }
         self.administer("recover", async |store| store.recover(allow_empty).await).await
     }
 }
