@@ -156,6 +156,10 @@ impl Codec for Cbor {
                 0 => Ok(value),
                 trailing => Err(format!("{trailing} trailing bytes after the value").into()),
             },
+            // Unlike serde's own messages, this one of the library names no type.
+            Err(Error::Semantic(_, why)) if why == "unexpected negative integer" => {
+                Err(format!("{why} in a value of type {}", std::any::type_name::<T>()).into())
+            }
             Err(Error::Semantic(_, why)) => Err(why.into()),
             Err(Error::Syntax(offset)) => Err(format!("invalid CBOR at byte {offset}").into()),
             Err(Error::Io(_)) => Err("the CBOR value is truncated".into()),

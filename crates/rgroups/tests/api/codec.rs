@@ -71,6 +71,7 @@ fn errors_name_their_cause() {
     assert_eq!(error::<u8>(b"\x01\x02\x03"), "2 trailing bytes after the value");
     assert_eq!(error::<Value>(b"\x81\x1c"), "invalid CBOR at byte 1");
     assert_eq!(error::<u8>(b"\x61x"), "invalid type: string, expected integer");
+    assert_eq!(error::<u32>(b"\x20"), "unexpected negative integer in a value of type u32");
 }
 
 #[test]
