@@ -281,6 +281,9 @@ impl ChannelBuilder {
     /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB
     /// plus the configured credits or window sizes. Drops are counted in
     /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
+    ///
+    /// The same number of bytes limits each subscription with
+    /// [`Overflow::DropOldest`](crate::topic::Overflow::DropOldest).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
         self

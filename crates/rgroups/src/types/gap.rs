@@ -81,7 +81,8 @@ pub enum Overflow {
     Backpressure,
     /// At most this many unread messages are kept (at least one), and publishers never wait for
     /// them. Older ones are replaced by [`Gap::Overflow`], and count as failed for synchronous
-    /// publishers and flushes.
+    /// publishers and flushes. So are those beyond the newest
+    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes, which is 64 MB by default.
     DropOldest(usize),
     /// The publishers wait for a slow reader, but not for one that is stuck.
     ///

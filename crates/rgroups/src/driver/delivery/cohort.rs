@@ -13,18 +13,27 @@ pub(super) enum Retention {
     /// All unread messages. Only those beyond [`exempt`](super::InboxLimits::exempt) bytes keep their
     /// credit.
     Buffered,
-    /// This many of the newest messages, without their credit. Older ones fail.
+    /// This many of the newest messages, up to [`exempt`](super::InboxLimits::exempt) bytes, without
+    /// their credit. Older ones fail.
     Newest(u64),
 }
 
+/// The positions of a queue's newest messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tail {
+    /// The first position that the limit in bytes lets [`Retention::Newest`] keep.
+    pub(super) start: u64,
+    /// The position of the next message.
+    pub(super) end: u64,
+}
+
 impl Retention {
-    /// Returns the first position that is kept for a cursor at `position`, in a queue that ends at
-    /// `end`.
+    /// Returns the first position that is kept for a cursor at `position`.
     #[inline]
-    pub(super) fn first_kept(self, position: u64, end: u64) -> u64 {
+    pub(super) fn first_kept(self, position: u64, tail: Tail) -> u64 {
         match self {
             Self::WithCredit | Self::Revocable | Self::Buffered => position,
-            Self::Newest(count) => position.max(end.saturating_sub(count)),
+            Self::Newest(count) => position.max(tail.start).max(tail.end.saturating_sub(count)),
         }
     }
 }
@@ -66,18 +75,18 @@ impl Cohort {
         self.positions.is_empty()
     }
 
-    /// Returns the first position that is kept for this cohort, in a queue that ends at `end`.
+    /// Returns the first position that is kept for this cohort.
     #[inline]
-    pub(super) fn first_kept(&self, end: u64) -> u64 {
-        let slowest = self.positions.keys().next().copied().unwrap_or(end);
-        self.retention.first_kept(slowest, end)
+    pub(super) fn first_kept(&self, tail: Tail) -> u64 {
+        let slowest = self.positions.keys().next().copied().unwrap_or(tail.end);
+        self.retention.first_kept(slowest, tail)
     }
 
     /// Returns the position from which messages keep their credit for this cohort, if they do.
     #[inline]
-    pub(super) fn first_with_credit(&self, end: u64) -> Option<u64> {
+    pub(super) fn first_with_credit(&self, tail: Tail) -> Option<u64> {
         match self.retention {
-            Retention::WithCredit | Retention::Revocable => Some(self.first_kept(end)),
+            Retention::WithCredit | Retention::Revocable => Some(self.first_kept(tail)),
             Retention::Buffered => self.full_at,
             Retention::Newest(_) => None,
         }

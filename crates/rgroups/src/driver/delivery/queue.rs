@@ -4,7 +4,7 @@
 //! the application consumes it. Traffic without flow control has a separate limit.
 
 use super::backlog_index::Backlog;
-use super::cohort::{Cohort, Retention};
+use super::cohort::{Cohort, Retention, Tail};
 use super::held_credit::HeldCredit;
 use super::item::{batch_weight, shareable_parts, singles, slice, source_of};
 use super::share::{JointReceipt, Share};
@@ -174,6 +174,7 @@ impl SharedQueue {
             entries: VecDeque::new(),
             end: 0,
             end_offset: 0,
+            tail_start: 0,
             first_with_credit: 0,
             failed: 0..0,
             exempt: ExemptWeight::default(),
@@ -251,6 +252,8 @@ pub(super) struct Queue {
     /// The position of the next message, and the weight of all earlier ones.
     end: u64,
     end_offset: u64,
+    /// See [`Tail::start`].
+    tail_start: u64,
     /// The entries that end at or before this position have released their credit.
     first_with_credit: u64,
     /// Positions that are known to be marked as failed.
@@ -418,6 +421,7 @@ impl Queue {
         exempt: Option<Reliability>,
     ) {
         let weight = batch_weight(&batch);
+        let previous = self.tail();
         let start = self.end;
         let offset = self.end_offset;
         let share = joint.map(|joint| joint.share(&self.credit, &batch));
@@ -437,11 +441,28 @@ impl Queue {
             Some(_) => self.entries.push_back(entry),
             None => self.push_shared(entry),
         }
+        self.limit_tail(start);
         for index in 0..self.cohorts.len() {
             let cohort = &self.cohorts[index];
-            self.fail(cohort.first_kept(start)..cohort.first_kept(self.end));
+            self.fail(cohort.first_kept(previous)..cohort.first_kept(self.tail()));
         }
         self.trim();
+    }
+
+    #[inline]
+    fn tail(&self) -> Tail {
+        Tail { start: self.tail_start, end: self.end }
+    }
+
+    /// Moves the start of the tail past the entries that exceed its limit, but not past `newest`.
+    #[inline]
+    fn limit_tail(&mut self, newest: u64) {
+        let min_offset = self.end_offset.saturating_sub(self.limits.exempt);
+        if self.entries.front().is_some_and(|first| first.offset < min_offset) {
+            let index = self.entries.partition_point(|entry| entry.offset < min_offset);
+            self.tail_start =
+                self.entries.get(index).map_or(newest, |entry| entry.start.min(newest));
+        }
     }
 
     /// Makes further messages keep their credit if `weight` more bytes overfill the buffer of a
@@ -450,7 +471,7 @@ impl Queue {
     fn fill_buffer(&mut self, weight: u64) {
         let has_room = |c: &Cohort| c.retention == Retention::Buffered && c.full_at.is_none();
         let Some(index) = self.cohorts.iter().position(has_room) else { return };
-        let buffered = self.weight_from(self.cohorts[index].first_kept(self.end));
+        let buffered = self.weight_from(self.cohorts[index].first_kept(self.tail()));
         if buffered + weight > self.limits.exempt {
             self.cohorts[index].full_at = Some(self.end);
         }
@@ -487,7 +508,7 @@ impl Queue {
     /// Returns the position of the next message that is kept for `cursor`.
     #[inline]
     pub(super) fn next_position(&self, cursor: &Cursor) -> u64 {
-        cursor.retention.first_kept(cursor.position, self.end)
+        cursor.retention.first_kept(cursor.position, self.tail())
     }
 
     /// Returns the next messages of `cursor`, which must be at a kept message. Call
@@ -546,13 +567,13 @@ impl Queue {
     }
 
     fn first_kept(&self) -> u64 {
-        self.cohorts.iter().map(|cohort| cohort.first_kept(self.end)).min().unwrap_or(self.end)
+        self.cohorts.iter().map(|cohort| cohort.first_kept(self.tail())).min().unwrap_or(self.end)
     }
 
     /// Returns the position from which messages keep their credit, if they do.
     #[inline]
     fn credit_start(&self) -> Option<u64> {
-        self.cohorts.iter().filter_map(|cohort| cohort.first_with_credit(self.end)).min()
+        self.cohorts.iter().filter_map(|cohort| cohort.first_with_credit(self.tail())).min()
     }
 
     /// Removes the entries that no reader needs, and releases the credit that no reader holds.
@@ -661,7 +682,7 @@ impl Queue {
     /// Returns whether new messages keep their credit for `cursor`.
     pub(super) fn keeps_credit_for(&self, cursor: &Cursor) -> bool {
         let cohort = self.cohort_of(cursor).map(|index| &self.cohorts[index]);
-        cohort.is_some_and(|cohort| cohort.first_with_credit(self.end).is_some())
+        cohort.is_some_and(|cohort| cohort.first_with_credit(self.tail()).is_some())
     }
 
     #[cfg(feature = "testing")]

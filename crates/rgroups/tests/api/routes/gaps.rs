@@ -99,6 +99,32 @@ fn decode_error_fails_a_synchronous_publish_and_a_flush() {
 }
 
 #[test]
+fn drop_oldest_keeps_no_more_bytes_than_the_inbound_limit() {
+    const COUNT: usize = 100;
+    const KEPT: usize = 10;
+    simulate_topics(async |net| {
+        let [a, b] = pair(&net, |builder| builder.inbound_limit(KEPT * SIZE)).await;
+        let subscription = b.topic::<String>("t").subscribe().await;
+        let mut subscription = subscription.with_overflow(Overflow::DropOldest(COUNT));
+        let topic = a.topic::<String>("t");
+        for number in 0..COUNT {
+            topic.publish(&payload(number, SIZE)).await.unwrap();
+        }
+        sleep(secs(1)).await;
+        let Err(Gap::Overflow { count }) = value(subscription.next().await) else {
+            panic!("the first item is not an overflow");
+        };
+        let kept = count as usize..COUNT;
+        assert!((1..=KEPT).contains(&kept.len()), "{kept:?}");
+        for number in kept {
+            assert_eq!(value(subscription.next().await), Ok(payload(number, SIZE)));
+        }
+        subscription.ack();
+        assert_eq!(a.flush(None).await.unwrap().failed, [b.address()]);
+    });
+}
+
+#[test]
 fn drop_oldest_keeps_the_newest_messages_and_never_blocks() {
     const COUNT: usize = 3 * CAPACITY;
     // Kept messages hold no credit, so the limit may exceed it.
