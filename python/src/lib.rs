@@ -66,7 +66,6 @@ fn run_command(py: Python<'_>, launcher: Vec<OsString>, arguments: Vec<OsString>
 // The GIL keeps `fork` and other Python threads out of the calls into this module.
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    fork::count_forks()?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("PENDING", operation::pending(module.py()))?;
     module.add_class::<address::Address>()?;

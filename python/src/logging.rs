@@ -6,12 +6,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyo3::prelude::*;
+use rgroups::PerProcess;
 use tokio::sync::Notify;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-use crate::fork::PerProcess;
 use crate::locked;
 use crate::operation::Operation;
 
@@ -36,8 +36,8 @@ struct Queue {
 }
 
 fn queue() -> &'static Queue {
-    static QUEUE: PerProcess<Queue> = PerProcess::new();
-    QUEUE.cell().get_or_init(Queue::default)
+    static QUEUE: PerProcess<Queue> = PerProcess::new(Queue::default);
+    QUEUE.get()
 }
 
 fn python_level(level: Level) -> u8 {

@@ -4,15 +4,15 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::OnceLock;
 
+use rgroups::PerProcess;
 use tokio::runtime::{Builder, Handle, Runtime};
-
-use crate::fork::PerProcess;
 
 /// Returns the runtime, which the first call starts.
 pub(crate) fn handle() -> io::Result<&'static Handle> {
-    static RUNTIME: PerProcess<Runtime> = PerProcess::new();
-    let cell = RUNTIME.cell();
+    static RUNTIME: PerProcess<OnceLock<Runtime>> = PerProcess::new(OnceLock::new);
+    let cell = RUNTIME.get();
     if let Some(runtime) = cell.get() {
         return Ok(runtime.handle());
     }

@@ -169,6 +169,8 @@ pub use net::bind::{
 #[cfg(feature = "unstable")]
 pub use net::sockopt::{report_refusal_immediately, set_dont_fragment};
 #[cfg(feature = "unstable")]
+pub use process::{PerProcess, fork_generation};
+#[cfg(feature = "unstable")]
 pub use rgroups_core::plan::Tier;
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::codes;

@@ -84,8 +84,6 @@ fn fork_beside_running_members() {
     exercise(&b, &a);
     assert!(sockets_and_store_files().iter().any(|target| target.ends_with("store.redb")));
 
-    // A child would keep a socket that a member is just opening, so let the connections settle.
-    thread::sleep(Duration::from_secs(1));
     in_forked_child(|| {
         rgroups::after_fork();
         assert_eq!(sockets_and_store_files(), others);
@@ -101,6 +99,46 @@ fn fork_beside_running_members() {
         block_on(channel.close()).expect("leaves");
     }
     std::fs::remove_dir_all(directory).expect("removes");
+}
+
+/// Returns whether a descriptor of this process is a TCP socket.
+fn has_tcp_socket() -> bool {
+    (0..256).any(|descriptor| {
+        let mut protocol: libc::c_int = 0;
+        let mut length = size_of_val(&protocol) as libc::socklen_t;
+        let value = (&raw mut protocol).cast();
+        // SAFETY: both pointers are valid, and the call fails for anything but a socket.
+        unsafe {
+            libc::getsockopt(
+                descriptor,
+                libc::SOL_SOCKET,
+                libc::SO_PROTOCOL,
+                value,
+                &raw mut length,
+            );
+        }
+        protocol == libc::IPPROTO_TCP
+    })
+}
+
+/// Checks that a child keeps none of the sockets that are being opened or closed during its fork.
+fn fork_beside_joining_members() {
+    let builder = Channel::builder(config(Kind::Tcp));
+    let founder = block_on(builder.clone().join("test")).expect("joins");
+    let churn = thread::spawn(move || {
+        for _ in 0..100 {
+            let member = block_on(builder.clone().join("test")).expect("joins");
+            block_on(member.close()).expect("leaves");
+        }
+    });
+    while !churn.is_finished() {
+        in_forked_child(|| {
+            rgroups::after_fork();
+            assert!(!has_tcp_socket());
+        });
+    }
+    churn.join().expect("the members come and go");
+    block_on(founder.close()).expect("leaves");
 }
 
 #[test]
@@ -137,4 +175,5 @@ fn a_closed_or_failed_member_leaves_no_descriptor() {
     runtime.block_on(reconnect_repeatedly());
 
     fork_beside_running_members();
+    fork_beside_joining_members();
 }

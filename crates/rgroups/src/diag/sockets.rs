@@ -1,7 +1,7 @@
 //! The sockets and event loop of the diagnostics handler.
 
 use super::request::{AUTHENTICATION_LEN, LIMIT};
-use crate::process::Unshared;
+use crate::process::{ForkGuard, Unshared};
 use if_addrs::{IfAddr, Interface};
 use mio::net::{TcpListener, UdpSocket};
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -82,6 +82,7 @@ impl Sockets {
         tls: Option<TlsContext>,
         has_certificates: bool,
     ) -> io::Result<Sockets> {
+        let _guard = ForkGuard::new();
         let poll = Poll::new()?;
         let interfaces = selected_interfaces(plan, local_ip)?;
         let group = match plan.enable_udp {

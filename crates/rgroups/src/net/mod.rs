@@ -271,6 +271,7 @@ impl Net {
     /// Binds all sockets of `plan`. On error, no socket stays open.
     pub(crate) fn bind(plan: &NetPlan) -> Result<Net, BindFailure> {
         let NetPlan { endpoint, listeners, mping, connect_timeout, dead_timeouts } = plan;
+        let _guard = crate::process::ForkGuard::new();
         let poll = Poll::new().map_err(|e| BindFailure::system("create the I/O poller", e))?;
         let registry = poll.registry();
         let mut streams = Streams::new(registry, *connect_timeout, *dead_timeouts)

@@ -9,7 +9,7 @@ use super::faults::Faults;
 use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
 use super::throttle::Throttle;
 use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection, sockopt};
-use crate::process::Unshared;
+use crate::process::{ForkGuard, Unshared};
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
@@ -525,6 +525,7 @@ impl Streams {
                 if !l.readable {
                     break;
                 }
+                let _guard = ForkGuard::new();
                 match l.socket.accept() {
                     Ok((stream, from)) => {
                         let port = l.port;
@@ -626,6 +627,7 @@ impl Streams {
             return;
         }
         let layer = self.layer(port, Side::Client);
+        let _guard = ForkGuard::new();
         match layer.and_then(|layer| Ok((open_connection(to, self.local_ip, self.options)?, layer)))
         {
             Ok((mut stream, layer)) => {

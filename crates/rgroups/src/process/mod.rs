@@ -5,9 +5,14 @@
 
 #[cfg(unix)]
 mod descriptors;
+mod forks;
 mod per_process;
 mod unshared;
 
+pub(crate) use forks::ForkGuard;
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
+pub(crate) use forks::fork_generation;
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use per_process::PerProcess;
 pub(crate) use unshared::Unshared;
 
@@ -22,10 +27,11 @@ pub(crate) use unshared::Unshared;
 /// A child can join with new channels. It must neither use nor drop the handles that it has
 /// inherited, because their members run only in the parent; pass them to [`std::mem::forget`].
 ///
+/// The fork must be that of the C library, whose handlers a raw system call would skip.
+///
 /// In a process that has not forked, and on other systems than Unix, this function does nothing. It
 /// allocates, so it is not async-signal-safe.
 pub fn after_fork() {
-    per_process::note_fork();
     #[cfg(unix)]
     descriptors::release_inherited();
 }

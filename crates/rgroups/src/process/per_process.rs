@@ -1,44 +1,19 @@
 //! A lazy static that each process initializes anew.
 
+use super::fork_generation;
 use std::marker::PhantomData;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
-
-/// The id of the process that has last called [`note_fork`], here or in an ancestor.
-static LAST_CHILD: AtomicU32 = AtomicU32::new(0);
-/// The number of forks between the first ancestor and that process.
-static DEPTH: AtomicU32 = AtomicU32::new(0);
-/// The id of the process that has last initialized a value, here or in an ancestor.
-static LAST_OWNER: AtomicU32 = AtomicU32::new(0);
-
-/// Records that this process may be a new child. A later descendant may be given the id of a dead
-/// ancestor, and must not mistake that ancestor's values for its own.
-pub(super) fn note_fork() {
-    let id = std::process::id();
-    if LAST_OWNER.load(Ordering::Relaxed) != id && LAST_CHILD.swap(id, Ordering::Relaxed) != id {
-        DEPTH.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-/// The identity of a process among its ancestors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Owner {
-    id: u32,
-    depth: u32,
-}
-
-impl Owner {
-    fn current() -> Self {
-        Self { id: std::process::id(), depth: DEPTH.load(Ordering::Relaxed) }
-    }
-}
+use std::sync::atomic::{AtomicPtr, Ordering};
 
 struct Instance<T> {
-    owner: Owner,
+    /// The [`fork_generation`] of the process that has created it.
+    generation: usize,
     value: OnceLock<T>,
 }
 
 /// Like `LazyLock`, but a forked child gets a new value. That of its parent is never dropped.
+#[derive(Debug)]
+#[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) struct PerProcess<T: 'static> {
     /// Null, or an instance that is never freed.
     instance: AtomicPtr<Instance<T>>,
@@ -48,21 +23,25 @@ pub(crate) struct PerProcess<T: 'static> {
 }
 
 impl<T> PerProcess<T> {
+    /// Creates a static whose first use in each process calls `initialize`.
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
     pub(crate) const fn new(initialize: fn() -> T) -> Self {
         Self { instance: AtomicPtr::new(std::ptr::null_mut()), initialize, shared: PhantomData }
     }
 
     /// Returns the value of this process.
+    #[cfg_attr(feature = "unstable", visibility::make(pub))]
     pub(crate) fn get(&self) -> &'static T {
-        let owner = Owner::current();
+        let generation = fork_generation();
         loop {
             let (pointer, instance) = self.load();
-            if let Some(instance) = instance.filter(|instance| instance.owner == owner) {
+            if let Some(instance) = instance
+                && instance.generation == generation
+            {
                 return instance.value.get_or_init(self.initialize);
             }
-            LAST_OWNER.store(owner.id, Ordering::Relaxed);
             // A thread that loses the race leaks an empty instance, at most once in each process.
-            let new = Box::into_raw(Box::new(Instance { owner, value: OnceLock::new() }));
+            let new = Box::into_raw(Box::new(Instance { generation, value: OnceLock::new() }));
             let _ =
                 self.instance.compare_exchange(pointer, new, Ordering::AcqRel, Ordering::Acquire);
         }
@@ -72,7 +51,7 @@ impl<T> PerProcess<T> {
     #[cfg(unix)]
     pub(super) fn inherited(&self) -> Option<&'static T> {
         let instance = self.load().1?;
-        if instance.owner == Owner::current() { None } else { instance.value.get() }
+        if instance.generation == fork_generation() { None } else { instance.value.get() }
     }
 
     #[expect(unsafe_code, reason = "every safe cell can be inherited in a locked state")]

@@ -11,7 +11,7 @@ use super::provider::{MAX_BUFFERED, RequestHandle, SendProgress};
 use super::requester::ChunkQueue;
 use crate::driver::command_queue::Request;
 use crate::driver::shared::Shared;
-use crate::process::Unshared;
+use crate::process::{ForkGuard, Unshared};
 use bytes::Bytes;
 use rgroups_core::node::eviction_candidate;
 use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
@@ -56,6 +56,7 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     fn open(settings: &SocketSettings) -> io::Result<Arc<Self>> {
         let at = SocketAddr::new(settings.ip, settings.port);
+        let _guard = ForkGuard::new();
         let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
         if settings.recv_buf > 0 {
