@@ -1,8 +1,9 @@
 """Compares the CPU time per operation of rgroups with that of nats-py and redis-py.
 
 The CPU time is that of all threads of all processes, including the server. The systems take turns
-within each round, and a ratio is the median of the rounds' ratios. It needs Linux, nats-server and
-redis-server, and fails if a ratio exceeds its limit.
+within each round, and a ratio is the median of the rounds' ratios. All systems encrypt, unless
+`--unencrypted` is given. It needs Linux, openssl, nats-server and redis-server, and fails if a
+ratio exceeds its limit.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from multiprocessing.connection import Connection
 from statistics import median
 from typing import NamedTuple
 
-from systems import SYSTEMS, Server
+from systems import SYSTEMS, Secrets, Server, new_secrets
 from workloads import WORKLOADS, Workload
 
 DEADLINE = 120.0
@@ -36,9 +37,11 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime((~pid << 3) | 2)
 
 
-async def work(system: str, address: str, workload: Workload, index: int, pipe: Connection) -> None:
+async def work(
+    system: str, server: Server, workload: Workload, index: int, pipe: Connection
+) -> None:
     """Runs one process. It performs a step for each number that it receives, until 0."""
-    async with SYSTEMS[system].connect(address, workload.processes) as client:
+    async with SYSTEMS[system].connect(server, workload.processes) as client:
         step = await workload.prepare(client, index, workload.processes)
         pipe.send(None)
         while count := await asyncio.to_thread(pipe.recv):
@@ -66,7 +69,7 @@ class Deployment:
         context = multiprocessing.get_context("fork")
         for index in range(workload.processes):
             pipe, other_end = context.Pipe()
-            arguments = (use_uvloop, system, server.address, workload, index, other_end)
+            arguments = (use_uvloop, system, server, workload, index, other_end)
             process = context.Process(target=run_worker, args=arguments, daemon=True)
             process.start()
             other_end.close()
@@ -99,17 +102,22 @@ class Deployment:
 
 
 @contextlib.contextmanager
-def deploy(system: str, workload: Workload, use_uvloop: bool) -> Iterator[Deployment]:
-    with SYSTEMS[system].server() as server:
+def deploy(
+    system: str, workload: Workload, secrets: Secrets | None, use_uvloop: bool
+) -> Iterator[Deployment]:
+    with SYSTEMS[system].server(secrets) as server:
         deployment = Deployment(system, server, workload, use_uvloop)
         yield deployment
         deployment.close()
 
 
-def measure(workload: Workload, rounds: int, use_uvloop: bool) -> dict[str, list[Sample]]:
+def measure(
+    workload: Workload, rounds: int, is_encrypted: bool, use_uvloop: bool
+) -> dict[str, list[Sample]]:
     with contextlib.ExitStack() as stack:
+        secrets = stack.enter_context(new_secrets()) if is_encrypted else None
         deployments = {
-            system: stack.enter_context(deploy(system, workload, use_uvloop))
+            system: stack.enter_context(deploy(system, workload, secrets, use_uvloop))
             for system in ["rgroups", *workload.limits]
         }
         samples: dict[str, list[Sample]] = {system: [] for system in deployments}
@@ -145,12 +153,13 @@ def main() -> None:
     parser.add_argument("--only", action="append", choices=WORKLOADS, help="a workload to run")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--uvloop", action="store_true", help="use uvloop for all systems")
+    parser.add_argument("--unencrypted", action="store_true", help="use neither a key nor TLS")
     arguments = parser.parse_args()
 
     is_within_limits = True
     for name in arguments.only or WORKLOADS:
         workload = WORKLOADS[name]
-        samples = measure(workload, arguments.rounds, arguments.uvloop)
+        samples = measure(workload, arguments.rounds, not arguments.unencrypted, arguments.uvloop)
         cpu = {system: [each.cpu for each in rounds] for system, rounds in samples.items()}
         is_met = report(f"{workload.title}, CPU time", cpu, workload.limits)
         is_within_limits &= is_met or workload.is_goal

@@ -1,11 +1,17 @@
-"""The three systems behind one interface. Each is used as its documentation recommends."""
+"""The three systems behind one interface. Each is used as its documentation recommends.
+
+Either all are encrypted, rgroups with a cluster key and the brokers with TLS, or none is.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import socket
+import ssl
 import subprocess
+import sys
+import tempfile
 import time
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -21,15 +27,37 @@ Handler = Callable[[bytes], Awaitable[None]]
 PIPELINE_LENGTH = 100
 
 
+class Secrets(NamedTuple):
+    """The paths of a cluster key, and of the brokers' self-signed certificate and its key."""
+
+    cluster_key: str
+    certificate: str
+    private_key: str
+
+
+@contextlib.contextmanager
+def new_secrets() -> Iterator[Secrets]:
+    with tempfile.TemporaryDirectory() as directory:
+        secrets = Secrets(*(f"{directory}/{name}" for name in Secrets._fields))
+        keygen = [sys.executable, "-m", "rgroups", "keygen", secrets.cluster_key]
+        openssl = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
+        openssl += ["-subj", "/CN=benchmark", "-addext", "subjectAltName=IP:127.0.0.1"]
+        openssl += ["-out", secrets.certificate, "-keyout", secrets.private_key]
+        for command in [keygen, openssl]:
+            subprocess.run(command, check=True, capture_output=True)
+        yield secrets
+
+
 class Server(NamedTuple):
     """What a client needs to connect, and the server's process if there is one."""
 
     address: str
     pid: int | None
+    secrets: Secrets | None
 
 
 @contextlib.contextmanager
-def run_server(command: list[str]) -> Iterator[Server]:
+def run_server(command: list[str], secrets: Secrets | None) -> Iterator[Server]:
     """Runs a command, whose last argument is completed with a free port."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
@@ -37,7 +65,7 @@ def run_server(command: list[str]) -> Iterator[Server]:
     with subprocess.Popen([*command, str(port)], stdout=quiet, stderr=quiet) as process:
         try:
             _wait_for_port(port)
-            yield Server(f"127.0.0.1:{port}", process.pid)
+            yield Server(f"127.0.0.1:{port}", process.pid, secrets)
         finally:
             process.kill()
 
@@ -62,14 +90,18 @@ class Rgroups:
         self._stack = stack
 
     @staticmethod
-    def server() -> contextlib.AbstractContextManager[Server]:
-        return contextlib.nullcontext(Server(f"benchmark-{uuid.uuid4().hex[:12]}", None))
+    def server(secrets: Secrets | None) -> contextlib.AbstractContextManager[Server]:
+        return contextlib.nullcontext(Server(f"benchmark-{uuid.uuid4().hex[:12]}", None, secrets))
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def connect(cls, address: str, processes: int) -> AsyncIterator[Rgroups]:
+    async def connect(cls, server: Server, processes: int) -> AsyncIterator[Rgroups]:
         async with contextlib.AsyncExitStack() as stack:
-            channel = await stack.enter_async_context(rgroups.join(address, serve=[echo]))
+            key = None if server.secrets is None else server.secrets.cluster_key
+            joining = rgroups.join(
+                server.address, serve=[echo], key_file=key, bind_addr="127.0.0.1"
+            )
+            channel = await stack.enter_async_context(joining)
             async for view in channel.views():
                 if len(view.members) == processes:
                     break
@@ -107,13 +139,20 @@ class Nats:
         self._client = client
 
     @staticmethod
-    def server() -> contextlib.AbstractContextManager[Server]:
-        return run_server(["nats-server", "--addr", "127.0.0.1", "--port"])
+    def server(secrets: Secrets | None) -> contextlib.AbstractContextManager[Server]:
+        command = ["nats-server", "--addr", "127.0.0.1"]
+        if secrets is not None:
+            command += ["--tls", "--tlscert", secrets.certificate, "--tlskey", secrets.private_key]
+        return run_server([*command, "--port"], secrets)
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def connect(cls, address: str, processes: int) -> AsyncIterator[Nats]:
-        client = await nats.connect(f"nats://{address}")
+    async def connect(cls, server: Server, processes: int) -> AsyncIterator[Nats]:
+        if server.secrets is None:
+            client = await nats.connect(f"nats://{server.address}")
+        else:
+            context = ssl.create_default_context(cafile=server.secrets.certificate)
+            client = await nats.connect(f"tls://{server.address}", tls=context)
         yield cls(client)
         await client.close()
 
@@ -148,16 +187,25 @@ class Redis:
         self._stack = stack
 
     @staticmethod
-    def server() -> contextlib.AbstractContextManager[Server]:
+    def server(secrets: Secrets | None) -> contextlib.AbstractContextManager[Server]:
         command = ["redis-server", "--bind", "127.0.0.1", "--save", ""]
-        return run_server([*command, "--client-output-buffer-limit", "pubsub 0 0 0", "--port"])
+        command += ["--client-output-buffer-limit", "pubsub 0 0 0"]
+        if secrets is None:
+            return run_server([*command, "--port"], secrets)
+        command += ["--tls-cert-file", secrets.certificate, "--tls-key-file", secrets.private_key]
+        command += ["--tls-auth-clients", "no", "--port", "0"]
+        return run_server([*command, "--tls-port"], secrets)
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def connect(cls, address: str, processes: int) -> AsyncIterator[Redis]:
+    async def connect(cls, server: Server, processes: int) -> AsyncIterator[Redis]:
         async with contextlib.AsyncExitStack() as stack:
-            client = await stack.enter_async_context(redis.asyncio.from_url(f"redis://{address}"))
-            yield cls(client, stack)
+            if server.secrets is None:
+                client = redis.asyncio.from_url(f"redis://{server.address}")
+            else:
+                url = f"rediss://{server.address}"
+                client = redis.asyncio.from_url(url, ssl_ca_certs=server.secrets.certificate)
+            yield cls(await stack.enter_async_context(client), stack)
 
     async def subscribe(self, topic: str, handle: Handler) -> None:
         subscription = await self._stack.enter_async_context(self._client.pubsub())
