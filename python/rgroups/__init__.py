@@ -67,6 +67,7 @@ from ._types import (
     Responses,
     Versioned,
     View,
+    WriteOutcome,
 )
 
 __all__ = [
@@ -123,6 +124,7 @@ __all__ = [
     "Versioned",
     "View",
     "WaitTimeoutError",
+    "WriteOutcome",
     "close_all",
     "join",
     "method",

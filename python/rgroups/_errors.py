@@ -66,6 +66,10 @@ def _restore(kind: type[Error], args: tuple[object, ...]) -> Error:
     return error
 
 
+class FunctionKindError(TypeError):
+    """A ``def`` function was passed in place of an ``async def`` function, or the reverse."""
+
+
 class ConfigError(Error, ValueError):
     """A setting is invalid."""
 
@@ -110,7 +114,7 @@ class UnacknowledgedError(PublishError):
     """
 
     def __init__(self, message: str, outcome: Outcome) -> None:
-        super().__init__(message, may_have_applied=True)
+        super().__init__(message, "RG0433", may_have_applied=True)
         self.outcome = outcome
 
 

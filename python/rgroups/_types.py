@@ -106,7 +106,7 @@ class Gap:
 class DropOldest:
     """An overflow policy: keep at most ``capacity`` unread messages, and never delay publishers.
 
-    Older messages are replaced by a gap.
+    Older messages are replaced by a gap. So are those beyond the newest 64 MB.
     """
 
     capacity: int
@@ -235,6 +235,22 @@ class Versioned(Generic[T]):
 
     value: T
     version: int
+
+
+@dataclass(frozen=True)
+class WriteOutcome(Generic[T]):
+    """The result of `Map.put_if_absent` and `Map.replace`. It is true if the value was written.
+
+    Attributes:
+        is_written: Whether the value was written.
+        before: The value that the key had, or None if it was absent.
+    """
+
+    is_written: bool
+    before: T | None
+
+    def __bool__(self) -> bool:
+        return self.is_written
 
 
 @dataclass(frozen=True)

@@ -62,6 +62,7 @@ from ._types import (
     Responses,
     Versioned,
     View,
+    WriteOutcome,
 )
 
 __all__ = [
@@ -118,6 +119,7 @@ __all__ = [
     "Versioned",
     "View",
     "WaitTimeoutError",
+    "WriteOutcome",
     "close_all",
     "join",
     "method",

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from .. import _native
 from .._errors import DecodeError, StoreError, StoreTimeoutError
-from .._types import EntryRemoved, EntrySet, Listing, MapGap, Versioned
+from .._types import EntryRemoved, EntrySet, Listing, MapGap, Versioned, WriteOutcome
 from .._values import Converter, Mismatch, keep_unknown_fields
 from .runtime import opening, wait
 from .stream import Stream
@@ -78,7 +78,10 @@ class Map(Generic[K, V]):
         return self._with(self._native.with_prefix(prefix))
 
     async def get(self, key: K) -> V | None:
-        """Returns the value of `key`, or None if it is absent."""
+        """Returns the value of `key`, or None if it is absent.
+
+        If None is a valid value, only `get_versioned` tells it from an absent one.
+        """
         entry = await self.get_versioned(key)
         return None if entry is None else entry.value
 
@@ -91,23 +94,22 @@ class Map(Generic[K, V]):
         """Sets the value of `key`. Returns the previous value."""
         return self._previous(key, await wait(self._native.put(self._key(key), self._value(value))))
 
-    async def put_if_absent(self, key: K, value: V) -> V | None:
-        """Sets the value of `key` if it is absent. Returns the existing value, if there is one.
-
-        If None is a valid value, only `get_versioned` tells it from an absent one.
-        """
-        writing = self._native.put_if_absent(self._key(key), self._value(value))
-        return self._previous(key, await wait(writing))
+    async def put_if_absent(self, key: K, value: V) -> WriteOutcome[V]:
+        """Sets the value of `key` if it is absent. The result is true if it did, and otherwise has
+        the existing value."""
+        before = await wait(self._native.put_if_absent(self._key(key), self._value(value)))
+        return WriteOutcome(before is None, self._previous(key, before))
 
     async def put_all(self, entries: Mapping[K, V]) -> None:
         """Sets all the entries in one atomic write of at most 1 MB."""
         plain = [(self._key(key), self._value(value)) for key, value in entries.items()]
         await wait(self._native.put_all(plain))
 
-    async def replace(self, key: K, value: V) -> V | None:
-        """Sets the value of `key` if it is present. Returns the previous value."""
-        writing = self._native.replace(self._key(key), self._value(value))
-        return self._previous(key, await wait(writing))
+    async def replace(self, key: K, value: V) -> WriteOutcome[V]:
+        """Sets the value of `key` if it is present. The result is true if it did, and then has the
+        previous value."""
+        before = await wait(self._native.replace(self._key(key), self._value(value)))
+        return WriteOutcome(before is not None, self._previous(key, before))
 
     async def replace_if(self, key: K, version: int, value: V) -> bool:
         """Sets the value of `key` if its entry has this version. Returns whether it did."""

@@ -14,6 +14,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from .. import _native
+from .._errors import FunctionKindError
 from .._native import PENDING
 from .._waiting import Deadline as Deadline
 from .._waiting import must_yield as must_yield
@@ -250,7 +251,7 @@ class _GuardedJob(Generic[T]):
     async def run(self) -> T:
         job = self._start()
         if not inspect.isawaitable(job):
-            raise TypeError(f"the job returned {job!r}: expected an `async def` function")
+            raise FunctionKindError(f"the job returned {job!r}: expected an `async def` function")
         return await self._step(_await(job))
 
     async def cancel_on_loss(self, task: asyncio.Future[T]) -> None:

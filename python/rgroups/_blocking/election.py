@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 
 from .. import _native
-from .._errors import ClosedError, LockLostError, StoreError
+from .._errors import ClosedError, FunctionKindError, LockLostError, StoreError
 from .._logging import logger
 from .._membership import Membership
 from .._types import Leader
@@ -51,7 +51,8 @@ class Election:
 
         If the job raises, the error is logged, the leadership is released, and the member
         campaigns again after 0.5 s. That delay doubles up to 30 s. The campaign ends when the job
-        returns while it leads, on `Campaign.resign`, and when the channel closes.
+        returns while it leads, on `Campaign.resign`, and when the channel closes. It also ends,
+        with a logged error, if the job blocks where this API needs a coroutine, or the reverse.
 
         Raises:
             StoreError: The member does not use the store.
@@ -137,6 +138,9 @@ class Campaign:
             began = time.monotonic()
             try:
                 run_and_release(guard, self._job)
+                return
+            except FunctionKindError as error:
+                logger.error("the campaign in election %r has ended: %s", name, error)
                 return
             except Exception as error:
                 if isinstance(error, LockLostError) and guard._native.was_lost():

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from .. import _native
-from .._errors import ForkError
+from .._errors import ForkError, FunctionKindError
 from .._native import PENDING
 from .._waiting import Deadline as Deadline
 from .._waiting import must_yield as must_yield
@@ -126,5 +126,5 @@ def run_while_held(guard: _native.Guard, start: Callable[[], T]) -> T:
 def _reject_coroutine(result: T) -> T:
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("rgroups.blocking cannot run an `async def` function")
+        raise FunctionKindError("rgroups.blocking cannot run an `async def` function")
     return result

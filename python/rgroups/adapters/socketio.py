@@ -23,7 +23,7 @@ from typing import Any
 import socketio
 from socketio.async_pubsub_manager import AsyncPubSubManager
 
-from .. import Channel, DropOldest, Error, Gap, blocking
+from .. import Channel, DropOldest, Error, Gap, Topic, blocking
 from ._options import check_join_options
 from ._per_process import PerProcess
 
@@ -36,11 +36,20 @@ _TIMEOUT = 30.0
 """How long an emit waits for flow control."""
 
 
+class _Member:
+    """The member of one process, as its handles to the servers' topic."""
+
+    def __init__(self, channel: blocking.Channel, name: str) -> None:
+        self.blocking_topic = channel.topic(name, echo=False)
+        self.topic = Channel.of(channel).topic(name, echo=False)
+
+
 class _Base:
     """The part of a manager that is the same for asyncio and threads."""
 
     json: Any
     server: Any
+    write_only: bool
 
     def __init__(
         self,
@@ -55,9 +64,9 @@ class _Base:
         **join_options: Any,
     ) -> None:
         check_join_options("the Socket.IO manager", join_options)
-        self._member = PerProcess(lambda: blocking.join(cluster, **join_options))
-        self._topic_name = f"socketio/{channel}"
-        self._overflow = DropOldest(capacity)
+        topic = f"socketio/{channel}"
+        self._member = PerProcess(lambda: _Member(blocking.join(cluster, **join_options), topic))
+        self._subscription: dict[str, Any] = {"on_gap": _log_gap, "overflow": DropOldest(capacity)}
         self._subscribe_wait = subscribe_wait
         # The next class is the manager of python-socketio.
         initialize: Any = super().__init__
@@ -79,8 +88,16 @@ class _Base:
             return message
         return self.json.dumps(message)
 
-    def _log_gap(self, gap: Gap) -> None:
-        _logger.warning("clients of this server may have missed events: %s", gap)
+    def _must_wait(self, subscribed: asyncio.Event | threading.Event) -> bool:
+        """Returns whether a client that connected now would miss events."""
+        return not self.write_only and not subscribed.is_set()
+
+    def _has_disconnected(self, eio_sid: str) -> bool:
+        return eio_sid not in self.server.environ
+
+
+def _log_gap(gap: Gap) -> None:
+    _logger.warning("clients of this server may have missed events: %s", gap)
 
 
 class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
@@ -90,8 +107,8 @@ class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
         cluster: The name of the cluster.
         channel: A name that separates applications in one cluster.
         write_only: Whether the manager only emits, in a process without a server.
-        capacity: How many unread events a slow server keeps. It drops older ones with a warning,
-            and does not delay the other servers.
+        capacity: How many unread events a slow server keeps, up to 64 MB. It drops older ones
+            with a warning, and does not delay the other servers.
         subscribe_wait: The seconds for which a server's first clients wait until it has subscribed.
             After that they connect, but get other servers' events only once it has. The default is
             below the one second after which the Python client gives up.
@@ -104,35 +121,33 @@ class AsyncManager(_Base, AsyncPubSubManager):  # type: ignore[misc]
 
     async def join(self) -> None:
         """Joins now, which takes about 2 s in the cluster's first process, and not on first use."""
-        await self._join()
+        await self._topic()
 
     def initialize(self) -> None:
         self._subscribed = asyncio.Event()
         super().initialize()
 
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
-        # A client that connected before the subscription would miss events.
-        if not self.write_only and not self._subscribed.is_set():
+        if self._must_wait(self._subscribed):
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(self._subscribed.wait(), self._subscribe_wait)
-            # The client may have disconnected meanwhile.
-            if eio_sid not in self.server.environ:
+            if self._has_disconnected(eio_sid):
                 return None
         return await super().pre_connect(eio_sid, namespace)
 
-    async def _join(self) -> Channel:
+    async def _topic(self) -> Topic[Any]:
         member = self._member.peek() or await asyncio.to_thread(self._member.get)
-        return Channel.of(member)
+        return member.topic
 
     async def _publish(self, data: dict[str, Any]) -> None:
         encoded = self._encode(data)
-        topic = (await self._join()).topic(self._topic_name, echo=False)
+        topic = await self._topic()
         await topic.publish(encoded, timeout=_TIMEOUT)
 
     async def _listen(self) -> AsyncIterator[object]:
         try:
-            topic = (await self._join()).topic(self._topic_name)
-            async with topic.subscribe(on_gap=self._log_gap, overflow=self._overflow) as messages:
+            topic = await self._topic()
+            async with topic.subscribe(**self._subscription) as messages:
                 self._subscribed.set()
                 async for message in messages:
                     yield message.value
@@ -160,21 +175,20 @@ class Manager(_Base, socketio.PubSubManager):  # type: ignore[misc]
         return event
 
     def pre_connect(self, eio_sid: str, namespace: str) -> Any:
-        if not self.write_only and not self._subscribed.is_set():
+        if self._must_wait(self._subscribed):
             self._subscribed.wait(self._subscribe_wait)
-            if eio_sid not in self.server.environ:
+            if self._has_disconnected(eio_sid):
                 return None
         return super().pre_connect(eio_sid, namespace)
 
     def _publish(self, data: dict[str, Any]) -> None:
         encoded = self._encode(data)
-        topic = self._member.get().topic(self._topic_name, echo=False)
-        topic.publish(encoded, timeout=_TIMEOUT)
+        self._member.get().blocking_topic.publish(encoded, timeout=_TIMEOUT)
 
     def _listen(self) -> Iterator[object]:
         try:
-            topic = self._member.get().topic(self._topic_name)
-            with topic.subscribe(on_gap=self._log_gap, overflow=self._overflow) as messages:
+            topic = self._member.get().blocking_topic
+            with topic.subscribe(**self._subscription) as messages:
                 self._subscribed.set()
                 for message in messages:
                     yield message.value

@@ -217,7 +217,7 @@ class Driver(coordination.CoordinationDriverCachedRunWatchers):
         return _run(self._create_group, _binary(group_id))
 
     def _create_group(self, group_id: bytes) -> None:
-        if self._groups().put_if_absent(group_id, True) is not None:
+        if not self._groups().put_if_absent(group_id, True):
             raise coordination.GroupAlreadyExist(group_id)
 
     def get_groups(self) -> Result[list[bytes]]:
@@ -242,11 +242,11 @@ class Driver(coordination.CoordinationDriverCachedRunWatchers):
         encoded = utils.dumps(capabilities)
         self._require_group(group_id)
         group = self._group(group_id)
-        if group.ephemeral().put_if_absent(self._member_id, encoded) is not None:
+        if not group.ephemeral().put_if_absent(self._member_id, encoded):
             raise coordination.MemberAlreadyExist(group_id, self._member_id)
         # A concurrent deletion either sees the new member, or fails because of this write, or has
         # already succeeded.
-        if self._groups().replace(group_id, True) is None:
+        if not self._groups().replace(group_id, True):
             group.remove(self._member_id)
             raise coordination.GroupNotCreated(group_id)
         self._hold_membership(group_id, encoded)

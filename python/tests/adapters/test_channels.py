@@ -94,6 +94,42 @@ async def test_a_full_channel_of_another_process_raises(new_layer):
     assert await soon(owner.receive(channel)) == {"data": b"\x00"}
 
 
+async def test_all_channels_together_hold_at_most_max_bytes(new_layer):
+    layer = new_layer(max_bytes=250_000)
+    first, second, third = [await layer.new_channel() for _ in range(3)]
+    await layer.send(first, bytes(100_000))
+    await layer.send(second, bytes(100_000))
+    with pytest.raises(ChannelFull):
+        await layer.send(third, bytes(100_000))
+
+    # Channels that nobody reads do not starve one whose reader waits.
+    reading = asyncio.ensure_future(layer.receive(third))
+    await asyncio.sleep(0)
+    await layer.send(third, bytes(100_000))
+    assert await soon(reading) == bytes(100_000)
+
+    await layer.receive(first)
+    await layer.send(third, bytes(100_000))
+
+
+async def test_a_message_to_a_group_counts_once(new_layer):
+    layer = new_layer(max_bytes=250_000)
+    channels = [await layer.new_channel() for _ in range(10)]
+    for channel in channels:
+        await layer.group_add("room", channel)
+    await layer.group_send("room", bytes(100_000))
+    for channel in channels:
+        assert await soon(layer.receive(channel)) == bytes(100_000)
+
+
+async def test_expired_messages_of_an_abandoned_channel_free_their_bytes(new_layer):
+    layer = new_layer(max_bytes=150_000, expiry=0.2)
+    abandoned, other = await layer.new_channel(), await layer.new_channel()
+    await layer.send(abandoned, bytes(100_000))
+    await asyncio.sleep(0.2)
+    await layer.send(other, bytes(100_000))
+
+
 async def test_a_channel_of_another_process_cannot_be_read(new_layer):
     channel = await new_layer().new_channel()
     with pytest.raises(ValueError, match="another process"):

@@ -12,6 +12,9 @@ from .processes import DEADLINE, PACKAGE_ROOT, running
 
 ROOT = PACKAGE_ROOT.parent
 
+# The programs must work as a reader first runs them.
+pytestmark = pytest.mark.usefixtures("without_key")
+
 
 def code_blocks(page):
     return re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 import logging
@@ -62,11 +63,23 @@ async def test_closed_channel_is_not_live_and_refuses_operations(cluster: Cluste
         ({"serve": [rgroups.Method("bare")]}, "expected a method with a handler"),
     ],
 )
+@pytest.mark.usefixtures("without_key")
 async def test_invalid_setting_is_explained(
     cluster: Cluster, options: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(rgroups.ConfigError, match=message):
         await cluster.join(**options)
+
+
+async def test_member_without_the_key_stays_apart(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture, request: pytest.FixtureRequest
+) -> None:
+    keyed = await cluster.join()
+    request.getfixturevalue("without_key")
+    joining = asyncio.ensure_future(cluster.join())
+    await until(lambda: "[RG05" in caplog.text)
+    joining.cancel()
+    assert keyed.view().addresses == (keyed.address,)
 
 
 def occupy_ports(stack: contextlib.ExitStack, count: int) -> list[socket.socket]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
+from typing import Any
 
 import pytest
 
@@ -214,3 +215,19 @@ def test_blocking_job_is_repeated_after_a_failure_and_a_loss(
     assert all(earlier < later for earlier, later in itertools.pairwise(terms))
     assert "the first term fails" in caplog.text
     election.campaign().release()
+
+
+async def test_job_of_the_wrong_kind_ends_its_campaign(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    channel = await cluster.join(**cluster.voter)
+    terms: list[int] = []
+    plain: Any = lambda guard: terms.append(guard.token)  # noqa: E731
+    campaign = channel.election("cron").while_leader(plain)
+    await until(lambda: "election 'cron' has ended" in caplog.text or len(terms) > 1)
+    await campaign.resign(PATIENCE)
+    assert len(terms) == 1 and "expected an `async def` function" in caplog.text
+
+    election = rgroups.blocking.Channel.of(channel).election("threads")
+    election.while_leader(lambda guard: asyncio.sleep(0))
+    await until(lambda: "election 'threads' has ended" in caplog.text)

@@ -6,8 +6,6 @@ import asyncio
 import dataclasses
 import enum
 import os
-import subprocess
-import sys
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from ipaddress import IPv4Address, IPv6Address
@@ -93,9 +91,8 @@ async def greet(caller: rgroups.Caller, name: str) -> str:
 
 
 @pytest.fixture
-async def channel(cluster: Cluster) -> rgroups.Channel:
-    key = str(cluster.directory / "cluster.key")
-    subprocess.run([sys.executable, "-m", "rgroups", "keygen", key], check=True)
+async def channel(cluster: Cluster, key_file: Path) -> rgroups.Channel:
+    key = str(key_file)
     channel = await cluster.join(key_file=key, serve=[greet], **cluster.voter)
     peer = str(TARGET / "debug" / "rgroups-python-peer")
     program = cluster.start([peer, cluster.name, cluster.options["discovery"], key])

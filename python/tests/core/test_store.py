@@ -79,9 +79,9 @@ def test_relative_directory_survives_a_change_of_the_working_directory(cluster: 
 
 async def test_map_operations(cluster: Cluster) -> None:
     stock = (await cluster.join(**cluster.voter)).map("stock", str, int, timeout=PATIENCE)
-    assert await stock.replace("tea", 1) is None
-    assert await stock.put_if_absent("tea", 2) is None
-    assert await stock.put_if_absent("tea", 3) == 2
+    assert await stock.replace("tea", 1) == rgroups.WriteOutcome(is_written=False, before=None)
+    assert await stock.put_if_absent("tea", 2) == rgroups.WriteOutcome(is_written=True, before=None)
+    assert await stock.put_if_absent("tea", 3) == rgroups.WriteOutcome(is_written=False, before=2)
     assert await stock.put("tea", 4) == 2
 
     entry = await stock.get_versioned("tea")
@@ -147,3 +147,11 @@ async def test_update_keeps_fields_that_the_type_lacks(cluster: Cluster) -> None
 async def test_key_type_must_have_one_encoding(cluster: Cluster, key_type: type) -> None:
     with pytest.raises(TypeError, match="expected str, bytes, int or a tuple"):
         (await cluster.join()).map("prices", key_type)
+
+
+async def test_conditional_write_tells_a_stored_none_from_an_absent_key(cluster: Cluster) -> None:
+    claims = (await cluster.join(**cluster.voter)).map("claims", str, timeout=PATIENCE)
+    assert not await claims.replace("job", None)
+    assert await claims.put_if_absent("job", None)
+    assert not await claims.put_if_absent("job", None)
+    assert await claims.replace("job", None)

@@ -13,7 +13,7 @@ from ... import Channel, DropOldest, Gap, Topic
 _logger = logging.getLogger(__package__)
 
 _BACKLOG = DropOldest(10_000)
-"""A process that falls further behind loses messages, because sending must not block."""
+"""A process that falls further behind, or by 64 MB, loses messages: sending must not block."""
 
 
 @dataclass

@@ -13,8 +13,8 @@ from channels.layers import BaseChannelLayer
 from .._options import check_join_options
 from .._per_process import PerProcess
 from ._background import Background
-from ._mailboxes import Mailboxes
-from ._member import Member, Settings, owner_of
+from ._mailboxes import Mailboxes, owner_of
+from ._member import Member, Settings
 
 
 class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
@@ -30,6 +30,8 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         group_expiry: The seconds after which a channel leaves a group, unless it is added again.
         capacity: How many unread messages a channel holds.
         channel_capacity: The capacities of the channels that match a glob or a regular expression.
+        max_bytes: How many bytes of unread messages all channels of a process hold together.
+            Beyond that, a channel counts as full unless its reader is waiting.
         timeout: The seconds for which an operation waits for another process.
         join_options: Further arguments of `rgroups.join`, such as ``key_file``.
     """
@@ -44,6 +46,7 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         group_expiry: float = 86_400,
         capacity: int = 100,
         channel_capacity: Mapping[Any, int] | None = None,
+        max_bytes: int = 256_000_000,
         timeout: float = 10.0,
         **join_options: Any,
     ) -> None:
@@ -52,7 +55,9 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
         self.group_expiry = group_expiry
         settings = Settings(cluster, join_options, expiry, group_expiry, timeout)
-        self._background = PerProcess(lambda: Background(settings, Mailboxes(self.get_capacity)))
+        self._background = PerProcess(
+            lambda: Background(settings, Mailboxes(self.get_capacity, max_bytes))
+        )
 
     async def new_channel(self, prefix: str = "specific") -> str:
         """Returns the name of a new channel, which only this process can read."""
@@ -65,7 +70,8 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         """Sends a message to a channel. If the channel's process is gone, the message is dropped.
 
         Raises:
-            ChannelFull: The channel holds as many messages as its capacity.
+            ChannelFull: The channel holds as many messages as its capacity, or its process holds
+                ``max_bytes``.
         """
         self.require_valid_channel_name(channel)
         body = msgpack.packb(message)

@@ -16,7 +16,7 @@ from typing import Any
 from ... import Address, Caller, Channel, Method, NoSuchMethodError, RpcError, join
 from ._fetcher import TAKE, Fetcher, offers
 from ._groups import Groups
-from ._mailboxes import Mailboxes
+from ._mailboxes import Mailboxes, owner_of
 
 _logger = logging.getLogger(__package__)
 
@@ -40,12 +40,6 @@ class Settings:
     expiry: float
     group_expiry: float
     timeout: float
-
-
-def owner_of(channel: str) -> str | None:
-    """Returns the address in the name of a channel, or None for a named channel."""
-    prefix, separator, _ = channel.partition("!")
-    return prefix.rpartition(".")[2] if separator else None
 
 
 class Member:
@@ -186,8 +180,6 @@ class Member:
                 _logger.warning("channel %r leaves group %r: no process is left", channel, group)
 
         for channel in self._mailboxes.sweep():
-            if owner_of(channel) is not None:
-                continue
             # Readers come first, because they are the most likely to stay.
             readers = await offers(self._channel, channel).subscribers()
             heirs = sorted(self._others(), key=lambda address: address not in readers)
