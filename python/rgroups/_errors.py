@@ -133,11 +133,6 @@ class GapError(Error):
 class RpcError(Error):
     """A call failed."""
 
-    @property
-    def may_have_run(self) -> bool:
-        """Whether the handler has run or may have. The same as ``may_have_applied``."""
-        return self.may_have_applied
-
 
 class RpcTimeoutError(RpcError, TimeoutError):
     """A call got no response, or found no free worker, before its deadline."""

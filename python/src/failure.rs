@@ -121,7 +121,7 @@ impl From<RpcError> for Failure {
             RpcError::Decode { .. } => "DecodeError",
             _ => "RpcError",
         };
-        Self { may_have_applied: error.may_have_run(), ..Self::of(class, &error) }
+        Self { may_have_applied: error.may_have_applied(), ..Self::of(class, &error) }
     }
 }
 

@@ -281,7 +281,7 @@ class Channel:
 
         Raises:
             HandlerError: The handler raised it.
-            RpcError: The call failed. ``may_have_run`` tells whether it is safe to repeat.
+            RpcError: The call failed. ``may_have_applied`` tells whether it is safe to repeat.
             EncodeError: The argument has another type.
             DecodeError: The result has another type.
         """

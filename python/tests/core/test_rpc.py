@@ -49,12 +49,12 @@ async def test_call_returns_results_and_each_kind_of_error(
 
     with pytest.raises(rgroups.RemoteError, match="ZeroDivisionError") as remote:
         await client.call(server.address, take, Order("tea", 0))
-    assert remote.value.may_have_run
+    assert remote.value.may_have_applied
     assert "Traceback" in caplog.text
 
     with pytest.raises(rgroups.NoSuchMethodError) as missing:
         await client.call(client.address, take, Order("tea", 1))
-    assert not missing.value.may_have_run
+    assert not missing.value.may_have_applied
 
 
 async def test_wrong_types_say_what_was_expected(cluster: Cluster) -> None:

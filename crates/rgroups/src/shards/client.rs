@@ -158,7 +158,7 @@ impl<K: Serialize> ShardClient<K> {
     /// Returns [`KeyCallError::Handler`] with the handler's error, and [`KeyCallError::Shard`] if the store is
     /// missing, the counts differ or the shard has no owner by the deadline. Fails with
     /// [`RpcError::Overloaded`] if the request has waited for half of its time behind others, and otherwise like
-    /// [`Channel::call`]. If any attempt may have run, [`KeyCallError::may_have_run`] returns `true`.
+    /// [`Channel::call`]. If any attempt may have run, [`KeyCallError::may_have_applied`] returns `true`.
     ///
     /// # Cancel safety
     /// Dropping the future ends the retries. A request that has reached the owner may still run.
@@ -263,7 +263,7 @@ impl Inner {
                 break failure;
             }
         };
-        Err(interruption.filter(|_| !failure.may_have_run()).unwrap_or(failure))
+        Err(interruption.filter(|_| !failure.may_have_applied()).unwrap_or(failure))
     }
 
     /// Returns the host that should get the next request of a shard, and the version of the directory.

@@ -85,12 +85,12 @@ pub enum ShardError {
 }
 
 impl<E> KeyCallError<E> {
-    /// Returns whether the handler has run in any attempt, or may have; see [`RpcError::may_have_run`].
+    /// Returns whether the handler has run in any attempt, or may have; see [`RpcError::may_have_applied`].
     #[must_use]
-    pub fn may_have_run(&self) -> bool {
+    pub fn may_have_applied(&self) -> bool {
         match self {
             Self::Handler(_) => true,
-            Self::Rpc(error) => error.may_have_run(),
+            Self::Rpc(error) => error.may_have_applied(),
             Self::Shard(error) => matches!(error, ShardError::OwnershipLost { .. }),
         }
     }

@@ -249,7 +249,7 @@ fn call_waits_for_a_worker_and_otherwise_names_the_method() {
         let caller = client(&net, "caller").await;
         let error = caller.call_any(JOB, &1).await.unwrap_err();
         assert_eq!(error.to_string(), "RPC timed out: no member serves the method \"job\"");
-        assert!(!error.may_have_run());
+        assert!(!error.may_have_applied());
 
         let call = begin(caller.call_any(JOB, &2)).await;
         let worker = Started::default().worker(&net.host("A"), ms(1)).await;
@@ -359,7 +359,7 @@ fn backlog_of_a_caller_that_closes_has_not_run() {
         let calls = begin(join_all((0..100).map(async |n| caller.call_any(JOB, &n).await))).await;
         let (results, _) = tokio::join!(calls, caller.clone().close());
         let unknown =
-            results.iter().filter(|result| result.as_ref().unwrap_err().may_have_run()).count();
+            results.iter().filter(|result| result.as_ref().unwrap_err().may_have_applied()).count();
         assert_eq!((started.all().len(), unknown), (4, 5));
     });
 }

@@ -345,7 +345,7 @@ fn time_in_transit_counts_against_the_deadline_even_of_a_first_call() {
             net.partition([&host_a], [&host_b]);
             let patient = begin(call(&a, b.address(), 0, 0, secs(10))).await;
             let error = call(&a, b.address(), 1, 0, secs(2)).await.unwrap_err();
-            assert!(error.may_have_run(), "{error}");
+            assert!(error.may_have_applied(), "{error}");
             sleep(ms(100)).await;
             net.heal();
             assert_eq!(patient.await, Ok(()));

@@ -158,7 +158,7 @@ impl Run {
                     "served"
                 }
                 (_, Some(Err(error))) => {
-                    assert!(error.may_have_run() || start.is_none(), "falsely refused: {call}");
+                    assert!(error.may_have_applied() || start.is_none(), "falsely refused: {call}");
                     match error {
                         CallError::Rpc(RpcError::Overloaded(_)) => "overloaded",
                         CallError::Rpc(RpcError::ShuttingDown(_)) => "shutting down",

@@ -224,7 +224,7 @@ impl World {
         self.lock().count("nested call");
         let id = self.add_request(Some(key), false);
         let result = client.call(&key, BY_KEY, &(id as u64, self.pick(&[0, 100]))).await;
-        let result = result.map_err(|error| (error.to_string(), error.may_have_run()));
+        let result = result.map_err(|error| (error.to_string(), error.may_have_applied()));
         self.lock().requests[id].result = Some(result);
     }
 
@@ -287,11 +287,11 @@ impl World {
                 let result = match key {
                     Some(key) => {
                         let result = client.call_with(&key, declare(BY_KEY), &args, options).await;
-                        result.map_err(|error| (error.to_string(), error.may_have_run()))
+                        result.map_err(|error| (error.to_string(), error.may_have_applied()))
                     }
                     None => {
                         let result = own.call_any_with(declare(ANY), &args, options).await;
-                        result.map_err(|error| (error.to_string(), error.may_have_run()))
+                        result.map_err(|error| (error.to_string(), error.may_have_applied()))
                     }
                 };
                 world.lock().requests[id].result = Some(result);

@@ -245,7 +245,7 @@ fn lost_lease_cancels_the_handler_without_a_save() {
                     matches!(error, KeyCallError::Shard(ShardError::OwnershipLost { .. })),
                     "{error}"
                 );
-                assert!(error.may_have_run());
+                assert!(error.may_have_applied());
                 assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
             }
             assert_eq!(database.lock().saves, 0);
@@ -265,7 +265,7 @@ fn failing_load_is_named_to_the_caller_and_is_repeated() {
             database.start(&net.host("cannot load")).await;
             let error = client.call(&1, ADD, &0).await.unwrap_err();
             assert!(error.to_string().contains("cannot load does not serve shard"), "{error}");
-            assert!(error.to_string().contains(text) && !error.may_have_run(), "{error}");
+            assert!(error.to_string().contains(text) && !error.may_have_applied(), "{error}");
             assert!(warnings::find("cannot load", "RG0982").is_some());
             database.lock().load_fault = None;
             assert_eq!(client.call(&1, ADD, &0).await, Ok(1));

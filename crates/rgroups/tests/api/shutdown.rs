@@ -77,7 +77,7 @@ fn requests_in_flight_during_a_shutdown_have_a_known_outcome() {
             assert_eq!(closed, Ok(()));
             let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
             assert!(errors.len() > 200, "{}", errors.len());
-            assert_eq!(errors.iter().find(|error| error.may_have_run()), None);
+            assert_eq!(errors.iter().find(|error| error.may_have_applied()), None);
         });
     }
 }

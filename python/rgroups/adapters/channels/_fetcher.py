@@ -71,7 +71,7 @@ class Fetcher:
         try:
             taken = await self._member.call(sender, TAKE, self._channel, timeout=self._timeout)
         except RpcError as error:
-            if error.may_have_run:
+            if error.may_have_applied:
                 _logger.warning("channel %r may have lost a message: %s", self._channel, error)
             return
         if taken is not None:

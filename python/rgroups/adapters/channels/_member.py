@@ -200,7 +200,7 @@ class Member:
                     return True
             except RpcError as error:
                 # Another attempt could duplicate the message.
-                if error.may_have_run:
+                if error.may_have_applied:
                     return False
         return False
 

@@ -64,7 +64,7 @@ impl Channel {
     /// Fails at the deadline with [`RpcError::NotServed`] if there is no worker, and with
     /// [`RpcError::WorkersBusy`] if none had a free slot. Fails with [`RpcError::TooManyCalls`] if 16,384 calls
     /// of the method wait already, and otherwise like [`Channel::call`]. If any attempt may have run,
-    /// [`CallError::may_have_run`] returns `true`.
+    /// [`CallError::may_have_applied`] returns `true`.
     ///
     /// # Cancel safety
     /// See [`Channel::call`].
@@ -120,15 +120,15 @@ impl Channel {
     ) -> Result<(Address, Status), RpcError> {
         let mut lost = Vec::new();
         let result = self.try_workers(&job, options, &mut lost).await;
-        let may_have_run = match &result {
+        let may_have_applied = match &result {
             Ok((_, status)) => !matches!(
                 status,
                 Status::TimedOut { sent: false } | Status::Failed(Failure::Unreadable)
             ),
-            Err(error) => error.may_have_run(),
+            Err(error) => error.may_have_applied(),
         };
         match lost.last() {
-            Some(worker) if !may_have_run => Ok((*worker, Status::Left)),
+            Some(worker) if !may_have_applied => Ok((*worker, Status::Left)),
             _ => coop::charge_error(result).await,
         }
     }

@@ -159,12 +159,12 @@ pub enum CallError<E> {
 }
 
 impl<E> CallError<E> {
-    /// Returns whether the handler has run or may have; see [`RpcError::may_have_run`].
+    /// Returns whether the handler has run or may have; see [`RpcError::may_have_applied`].
     #[must_use]
-    pub fn may_have_run(&self) -> bool {
+    pub fn may_have_applied(&self) -> bool {
         match self {
             Self::Handler(_) => true,
-            Self::Rpc(error) => error.may_have_run(),
+            Self::Rpc(error) => error.may_have_applied(),
         }
     }
 }

@@ -34,7 +34,7 @@
 //!   deadline are refused with [`RpcError::Overloaded`]. Other methods are not affected.
 //! - Each incarnation of a member executes a request at most once. After [`RpcError::Left`], or
 //!   [`RpcError::Timeout`] with `sent`, the request may or may not have been executed.
-//!   [`RpcError::may_have_run`] tells whether a retry is safe.
+//!   [`RpcError::may_have_applied`] tells whether a retry is safe.
 //! - The deadline ([`CallOptions::timeout`]) covers the whole RPC, including waiting for flow
 //!   control. It is sent with the request, and handlers can read the remaining time
 //!   ([`Caller::remaining`]). An expired request is not started, and a running handler is cancelled

@@ -261,7 +261,7 @@ impl RpcError {
     /// If this returns `false`, the handler has not started and never will, so the call can be repeated
     /// safely. Otherwise, repeat it only if the method is idempotent.
     #[must_use]
-    pub fn may_have_run(&self) -> bool {
+    pub fn may_have_applied(&self) -> bool {
         match self {
             Self::Send(error) => *error == SendError::Closed,
             Self::Timeout { sent, .. } => *sent,

@@ -232,7 +232,7 @@ fn overload_link(config: &Config, timeout_ms: u64, cancels: bool, in_order: bool
                 let call = caller.call_with(to, DOWNLOAD, &100_000, options);
                 match timeout(ms(timeout_ms), call).await {
                     Ok(Ok(_)) => result.lock().expect("not poisoned").succeeded += 1,
-                    Ok(Err(error)) if !error.may_have_run() => {
+                    Ok(Err(error)) if !error.may_have_applied() => {
                         result.lock().expect("not poisoned").refused += 1
                     }
                     _ => {}
