@@ -203,7 +203,7 @@ impl Channel {
 
     fn counter(&self, name: &str, initial: i64, timeout: f64) -> PyResult<Counter> {
         let counter = self.channel.get()?.counter(name).initially(initial);
-        Ok(Counter::new(counter.timeout(duration("timeout", timeout)?)))
+        Ok(Counter::new(counter.with_timeout(duration("timeout", timeout)?)))
     }
 
     fn map(&self, name: &str, timeout: f64) -> PyResult<Map> {

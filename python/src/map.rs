@@ -65,7 +65,8 @@ fn event_fields<K: Into<Value>>(event: MapEvent<K, Value>) -> Output {
 
 impl Map {
     pub(crate) fn new(channel: &Channel, name: &str, timeout: Duration) -> Self {
-        let (any, text) = (channel.map(name).timeout(timeout), channel.map(name).timeout(timeout));
+        let (any, text) =
+            (channel.map(name).with_timeout(timeout), channel.map(name).with_timeout(timeout));
         Self(Owned::new(Handles { any, text, has_prefix: false }))
     }
 

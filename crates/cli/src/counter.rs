@@ -28,7 +28,7 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
         .await;
     }
     host_cluster::run(&a.shared, a.timeout, async |ch| {
-        let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.timeout);
+        let counter = ch.counter(&a.counter).initially(a.initial).with_timeout(a.timeout);
         execute(&a.counter, &Counter::Native(counter), operation, json).await
     })
     .await
@@ -43,7 +43,8 @@ async fn join_jgroups(a: &CounterArgs) -> Result<(Channel, Counter), Failure> {
     }
     let joining = join::builder_with(options, config)?.administrative().join(cluster);
     let ch = join::within_timeout(cluster, options, joining).await?;
-    let counter = jgroups::Counter::new(&ch, &a.counter).initially(a.initial).timeout(a.timeout);
+    let counter =
+        jgroups::Counter::new(&ch, &a.counter).initially(a.initial).with_timeout(a.timeout);
     Ok((ch, Counter::JGroups(counter)))
 }
 

@@ -13,12 +13,13 @@ use serde_json::json;
 
 pub(super) async fn run(a: &MapArgs, action: Action<Cbor>, out: Printer) -> Result<u8, Failure> {
     host_cluster::run(&a.shared, a.timeout, async |ch| {
-        let mut map = ch.map::<Cbor, Cbor>(&a.map).timeout(a.timeout);
+        let mut map = ch.map::<Cbor, Cbor>(&a.map).with_timeout(a.timeout);
         if let Some(ttl) = a.ttl {
             map = map.with_ttl(ttl);
         }
-        let restricted =
-            |prefix: &str| ch.map::<String, Cbor>(&a.map).timeout(a.timeout).with_prefix(prefix);
+        let restricted = |prefix: &str| {
+            ch.map::<String, Cbor>(&a.map).with_timeout(a.timeout).with_prefix(prefix)
+        };
         match (action, &a.prefix) {
             (Action::Get(key), _) => Ok(out.value(map.get(&key).await?.as_ref().map(to_json))),
             (Action::Put(key, value), _) => Ok(map.put(key, value).await.map(|_| 0)?),

@@ -195,7 +195,7 @@ mod tests {
             let host = net.host("a");
             // The other founders never start.
             let channel = host.builder().voters(3).join("test").await.unwrap();
-            let counter = channel.counter("c").timeout(Duration::from_secs(3_600));
+            let counter = channel.counter("c").with_timeout(Duration::from_secs(3_600));
             host.spawn(async move { counter.increment().await });
             net.check_at_rest().await;
         });

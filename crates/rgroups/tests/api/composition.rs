@@ -123,7 +123,7 @@ fn only_the_jgroups_counter_depends_on_the_coordinator() {
         assert_eq!(b.counter("n").add_and_get(5).await, Ok(5));
         assert!(b.lock("l").try_lock(secs(6)).await.is_ok());
 
-        let counter = jgroups::Counter::new(&b, "n").timeout(secs(5));
+        let counter = jgroups::Counter::new(&b, "n").with_timeout(secs(5));
         let error = counter.increment().await.unwrap_err().to_string();
         assert!(error.contains("timed out waiting for coordinator A"), "{error}");
         a.close().await.unwrap();
@@ -245,7 +245,7 @@ fn errors_show_member_names() {
         let error = c.call(b.address(), SLEEP, &0).await.unwrap_err();
         assert_eq!(error.to_string(), "RPC failed: B has no method sleep");
         host_a.pause(secs(3));
-        let error = c.counter("n").timeout(ms(400)).increment().await.unwrap_err();
+        let error = c.counter("n").with_timeout(ms(400)).increment().await.unwrap_err();
         assert!(error.to_string().contains("counter \"n\": voter A timed out"), "{error}");
         assert!(error.may_have_applied());
         let options = CallOptions::default().with_timeout(secs(1));

@@ -79,7 +79,7 @@ fn failed_or_cancelled_hold_leaves_no_entry() {
 
         hosts[1..].iter().for_each(|host| host.pause(secs(2)));
         drop(begin(map(&a).hold(2, "a".into())).await);
-        let timed_out = map(&a).timeout(ms(100)).hold(3, "a".into()).await;
+        let timed_out = map(&a).with_timeout(ms(100)).hold(3, "a".into()).await;
         assert!(matches!(failure(timed_out), CoordinationErrorKind::Unavailable(_)));
         sleep(secs(10)).await;
         assert_eq!(map(&a).len().await, Ok(0));

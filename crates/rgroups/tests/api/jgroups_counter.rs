@@ -46,7 +46,7 @@ fn counter_value_survives_a_killed_coordinator() {
         block_on(Counter::new(&m.ch, "sum").add_and_get(5)).expect("applied");
     }
     members[0].ch.kill();
-    let c = Counter::new(&members[2].ch, "sum").timeout(Duration::from_secs(50));
+    let c = Counter::new(&members[2].ch, "sum").with_timeout(Duration::from_secs(50));
     assert_eq!(block_on(c.increment()), Ok(16));
 }
 

@@ -100,7 +100,7 @@ fn reopened_disk_is_logged_as_corrupt_only_if_it_is_damaged() {
             let host = net.host("A");
             let a = join(replica(&host).voters(1)).await;
             host.set_disk_full(true);
-            assert!(a.counter("n").timeout(secs(1)).increment().await.is_err());
+            assert!(a.counter("n").with_timeout(secs(1)).increment().await.is_err());
             if is_damaged {
                 (0..30).for_each(|_| host.flip_disk_bit());
             }

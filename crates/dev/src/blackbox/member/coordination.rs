@@ -105,7 +105,7 @@ impl CoordinationLoad {
     }
 
     async fn use_counter(self: Rc<Self>, mut rng: Rng) {
-        let counter = self.channel.counter("counter").timeout(TIMEOUT);
+        let counter = self.channel.counter("counter").with_timeout(TIMEOUT);
         loop {
             pause(&mut rng).await;
             let (id, value) = if rng.f64() < 0.7 {
@@ -118,7 +118,7 @@ impl CoordinationLoad {
     }
 
     async fn use_map(self: Rc<Self>, mut rng: Rng) {
-        let map: TestMap = self.channel.map("map").timeout(TIMEOUT);
+        let map: TestMap = self.channel.map("map").with_timeout(TIMEOUT);
         loop {
             pause(&mut rng).await;
             let key = rng.u8(..KEYS);

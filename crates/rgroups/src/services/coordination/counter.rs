@@ -41,7 +41,7 @@ use crate::Channel;
 /// once.
 ///
 /// # Errors
-/// An operation waits for a quorum until its [timeout](Counter::timeout).
+/// An operation waits for a quorum until its [timeout](Counter::with_timeout).
 /// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat.
 ///
 /// # Cancel safety
@@ -88,7 +88,7 @@ impl Counter {
 
     /// Sets the timeout of each operation. Default: 10 s.
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 

@@ -55,7 +55,7 @@ use crate::watch::Watch;
 ///   `jgroups::ReplicatedMap` (cargo feature `jgroups-objects`).
 ///
 /// # Errors
-/// An operation waits for a quorum until its [timeout](Map::timeout).
+/// An operation waits for a quorum until its [timeout](Map::with_timeout).
 /// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat.
 ///
 /// # Cancel safety
@@ -248,7 +248,7 @@ impl<K, V, C> Map<K, V, C> {
 
     /// Sets the timeout of each operation of this handle. Default: 10 s.
     #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.inner.timeout = timeout;
         self
     }

@@ -105,7 +105,7 @@ impl StoreObjects {
 
     /// Sets the timeout for each page. Default: 10 s.
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 

@@ -98,7 +98,7 @@ impl Channel {
 
 impl Transaction {
     /// Sets the timeout of the commit. Default: 10 s.
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
@@ -175,7 +175,7 @@ impl Transaction {
     /// - [`Encode`](Kind::Encode): a key or value cannot be encoded.
     /// - [`InvalidArgument`](Kind::InvalidArgument): a map handle belongs to another channel.
     ///
-    /// The commit waits for a quorum until its [timeout](Transaction::timeout).
+    /// The commit waits for a quorum until its [timeout](Transaction::with_timeout).
     /// [`CoordinationError::may_have_applied`] tells whether it is safe to repeat.
     ///
     /// # Cancel safety

@@ -114,7 +114,7 @@ impl Counter {
 
     /// Sets the timeout of each operation. Default: `COUNTER.timeout` (60 s).
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 

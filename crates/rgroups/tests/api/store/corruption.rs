@@ -34,7 +34,7 @@ fn damage_that_a_reopening_finds_is_reported_and_final() {
     simulate(async |net| {
         let node = super::Node::start(&net, "flipped", |builder| durable(builder).voters(1)).await;
         node.host.set_disk_full(true);
-        assert!(node.map("m").timeout(Duration::from_secs(1)).put(1, 1).await.is_err());
+        assert!(node.map("m").with_timeout(Duration::from_secs(1)).put(1, 1).await.is_err());
         (0..30).for_each(|_| node.host.flip_disk_bit());
         node.host.set_disk_full(false);
         until(|| status(&node).corrupt_replicas == ["flipped"]).await;

@@ -72,7 +72,7 @@ async fn deleted_directory_acknowledges_no_write() {
     let channel = open(&directory.0, "test").await.unwrap();
     write(&channel, 1, 1).await;
     std::fs::remove_dir_all(&directory.0).unwrap();
-    let counter = channel.counter("c").timeout(std::time::Duration::from_secs(1));
+    let counter = channel.counter("c").with_timeout(std::time::Duration::from_secs(1));
     counter.increment().await.expect_err("the write cannot become durable");
     until(|| role(&channel) == StoreRole::Failed).await;
     assert!(!directory.0.exists());

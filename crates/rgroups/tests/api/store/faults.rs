@@ -45,7 +45,7 @@ fn relay_that_stops_is_replaced() {
             nodes[stopped].host.crash();
             sleep(secs(5)).await;
             for node in &nodes[..2] {
-                node.counter("c").timeout(secs(3)).increment().await.unwrap();
+                node.counter("c").with_timeout(secs(3)).increment().await.unwrap();
             }
         });
     }
@@ -75,7 +75,7 @@ fn failed_disk_is_logged_with_its_cause() {
     simulate(async |net| {
         let node = Node::start(&net, "full disk", |builder| durable(builder).voters(1)).await;
         node.host.set_disk_full(true);
-        assert!(node.map("m").timeout(secs(1)).put(1, 1).await.is_err());
+        assert!(node.map("m").with_timeout(secs(1)).put(1, 1).await.is_err());
         let text = warnings::repeated("full disk", "RG0929").await;
         assert!(text.contains("cannot write") && text.contains("no storage space"), "{text}");
     });
@@ -182,7 +182,7 @@ fn full_disks_at_all_voters_lose_no_acknowledged_write() {
         let mut nodes: [Node; 3] = replicas(&net, durable).await;
         write(&nodes[0], 1, 1).await;
         nodes.iter().for_each(|node| node.host.set_disk_full(true));
-        assert!(nodes[1].map("m").timeout(secs(4)).put(2, 2).await.is_err());
+        assert!(nodes[1].map("m").with_timeout(secs(4)).put(2, 2).await.is_err());
         for node in &nodes {
             node.host.crash();
             node.host.set_disk_full(false);
@@ -201,7 +201,7 @@ fn replicas_with_failed_disks_are_named_and_prevent_a_second_founding() {
         write(&a, 1, 1).await;
         sleep(secs(1)).await;
         a.host.set_disk_full(true);
-        assert!(a.map("m").timeout(secs(1)).put(2, 2).await.is_err());
+        assert!(a.map("m").with_timeout(secs(1)).put(2, 2).await.is_err());
         let b = Node::start(&net, "B", |builder| durable(builder).voters(1)).await;
         sleep(secs(3)).await;
         let text = status(&b).to_string();
@@ -268,7 +268,7 @@ fn member_that_requires_a_quorum_sends_nothing_in_a_minority() {
         assert_eq!(error.code(), "RG0921");
         assert_eq!(c.topic("t").publish(&1).await.unwrap_err().code(), "RG0921");
         assert_eq!(c.call(c.address(), PING, &()).await.unwrap_err().code(), "RG0921");
-        let kind = failure(c.counter("n").timeout(secs(1)).get().await);
+        let kind = failure(c.counter("n").with_timeout(secs(1)).get().await);
         assert!(matches!(kind, CoordinationErrorKind::Unavailable(_)), "{kind}");
         assert_eq!(a.call(b.address(), PING, &()).await, Ok(()));
 

@@ -18,7 +18,7 @@ fn store_is_founded_when_enough_replicas_are_present() {
             assert_eq!((status.target_voters, status.founders), (3, vec!["A".into(), "B".into()]));
             assert!(!status.is_ready);
         }
-        let error = client.counter("n").timeout(secs(1)).increment().await.unwrap_err();
+        let error = client.counter("n").with_timeout(secs(1)).increment().await.unwrap_err();
         assert!(matches!(error.kind(), CoordinationErrorKind::Unavailable(_)), "{error}");
         assert_eq!((error.code(), error.may_have_applied()), ("RG0921", false));
 
@@ -137,7 +137,7 @@ fn client_without_a_replica_has_no_quorum() {
     simulate(async |net| {
         let client = Node::client(&net).await;
         assert!(has_no_quorum(&client) && status(&client).voters.is_empty());
-        let kind = failure(client.counter("n").timeout(secs(1)).get().await);
+        let kind = failure(client.counter("n").with_timeout(secs(1)).get().await);
         assert!(matches!(kind, CoordinationErrorKind::Unavailable(_)), "{kind}");
         let _voter = Node::start(&net, "A", |builder| builder.voters(1)).await;
         until(|| is_available(&client)).await;

@@ -101,7 +101,7 @@ fn uniformly_slow_disks_change_neither_leader_nor_voters() {
         // These disks count as stalled, but none is worse than the others.
         delay_syncs(secs(6));
         for value in 0..2 {
-            b.map("m").timeout(secs(30)).put(1, value).await.unwrap();
+            b.map("m").with_timeout(secs(30)).put(1, value).await.unwrap();
         }
         delay_syncs(Duration::ZERO);
         sleep(secs(10)).await;
@@ -115,7 +115,7 @@ fn pause_during_a_sync_is_no_stall() {
     simulate(async |net| {
         let a = Node::start(&net, "A", |builder| durable(builder).voters(1)).await;
         a.host.delay_syncs(ms(500));
-        assert!(a.map("m").timeout(ms(100)).put(1, 1).await.is_err());
+        assert!(a.map("m").with_timeout(ms(100)).put(1, 1).await.is_err());
         a.host.pause(secs(8));
         for _ in 0..150 {
             sleep(ms(100)).await;
@@ -130,7 +130,7 @@ fn store_that_commits_nothing_is_unavailable() {
         let [a, b, c] = replicas(&net, durable).await;
         a.host.hang_syncs(true);
         c.host.crash();
-        assert!(b.map("m").timeout(secs(6)).put(1, 1).await.is_err());
+        assert!(b.map("m").with_timeout(secs(6)).put(1, 1).await.is_err());
         assert!(has_no_quorum(&a) && has_no_quorum(&b), "{}", status(&b));
         assert_eq!(health(&b).await, "no quorum");
 
@@ -154,7 +154,7 @@ fn store_resumes_when_full_disks_have_space_again() {
         let nodes: [Node; 3] = replicas(&net, durable).await;
         write(&nodes[0], 1, 1).await;
         nodes.iter().for_each(|node| node.host.set_disk_full(true));
-        assert!(nodes[1].map("m").timeout(secs(40)).put(2, 2).await.is_err());
+        assert!(nodes[1].map("m").with_timeout(secs(40)).put(2, 2).await.is_err());
         nodes.iter().for_each(|node| node.host.set_disk_full(false));
         sleep(secs(13)).await;
         for node in &nodes {
@@ -204,7 +204,7 @@ fn crash_during_a_hung_sync_loses_no_acknowledged_write() {
         let mut a = Node::start(&net, "A", settings).await;
         write(&a, 1, 1).await;
         a.host.hang_syncs(true);
-        assert!(a.map("m").timeout(secs(1)).put(2, 2).await.is_err());
+        assert!(a.map("m").with_timeout(secs(1)).put(2, 2).await.is_err());
         a.host.crash();
         let error = settings(a.host.builder()).join("test").await.unwrap_err();
         assert!(error.to_string().contains("did not open within"), "{error}");

@@ -30,8 +30,12 @@ fn has_conflict(channel: &Channel) -> bool {
 
 /// Requires that a read fails with an error that names `stores` and the remedy.
 async fn assert_conflict_error(channel: &Channel, stores: [StoreId; 2]) {
-    let error =
-        channel.map::<u32, u32>("m").timeout(secs(1)).get(&1).await.expect_err("the read fails");
+    let error = channel
+        .map::<u32, u32>("m")
+        .with_timeout(secs(1))
+        .get(&1)
+        .await
+        .expect_err("the read fails");
     assert_eq!((error.code(), error.may_have_applied()), ("RG0940", false), "{error}");
     for part in [&stores[0].to_string(), &stores[1].to_string(), "rgroups store resolve"] {
         assert!(error.to_string().contains(part), "{error}");

@@ -44,7 +44,7 @@ fn leader_is_elected_over_slow_links() {
         let [leader, b, _c] = replicas(&net, durable).await;
         net.set_latency(ms(500), ms(50));
         leader.host.crash();
-        b.map("m").timeout(secs(20)).put(1, 1).await.unwrap();
+        b.map("m").with_timeout(secs(20)).put(1, 1).await.unwrap();
     });
 }
 
@@ -53,7 +53,7 @@ fn timeout_holds_while_the_store_does_not_run() {
     simulate(async |net| {
         let [_a, b, _c] = replicas(&net, volatile).await;
         let client = Node::client(&net).await;
-        let map = client.map::<u32, u32>("m").timeout(secs(1));
+        let map = client.map::<u32, u32>("m").with_timeout(secs(1));
         net.set_latency(ms(10), ms(0));
         let began = net.elapsed();
         let (sent, (unsent, locked)) = tokio::join!(map.put(1, 1), async {
@@ -81,7 +81,7 @@ fn leader_is_elected_with_slow_syncs() {
             c.host.delay_syncs(ms(delays[1]));
             leader.host.crash();
             let timeout = ms(delays[0].max(delays[1])) * 20;
-            assert_eq!(b.map("m").timeout(timeout).put(1, 1).await, Ok(None), "{delays:?}");
+            assert_eq!(b.map("m").with_timeout(timeout).put(1, 1).await, Ok(None), "{delays:?}");
         });
     }
 }
@@ -94,7 +94,7 @@ fn store_is_founded_with_slow_syncs() {
             host.delay_syncs(secs(1));
             channels.push(join(durable(host.builder())).await);
         }
-        channels[0].map("m").timeout(secs(30)).put(1, 1).await.unwrap();
+        channels[0].map("m").with_timeout(secs(30)).put(1, 1).await.unwrap();
     });
 }
 
@@ -107,8 +107,8 @@ fn leader_without_acknowledgements_steps_down_once() {
         b.host.crash();
         c.host.pause(secs(8));
         // This entry makes the leader's copy the one that its status describes.
-        assert!(leader.map("m").timeout(secs(7)).put(2, 2).await.is_err());
+        assert!(leader.map("m").with_timeout(secs(7)).put(2, 2).await.is_err());
         assert_eq!(term(&leader).await, first_term + 1);
-        leader.map("m").timeout(secs(5)).put(3, 3).await.unwrap();
+        leader.map("m").with_timeout(secs(5)).put(3, 3).await.unwrap();
     });
 }

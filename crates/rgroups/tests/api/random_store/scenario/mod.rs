@@ -172,8 +172,8 @@ impl App {
 
     /// Returns whether the operation has succeeded.
     async fn operate(&self, channel: &Channel, object: u8, is_write: bool) -> bool {
-        let counter = channel.counter("counter").timeout(OPERATION_TIMEOUT);
-        let map = channel.map::<u8, i64>("map").timeout(OPERATION_TIMEOUT);
+        let counter = channel.counter("counter").with_timeout(OPERATION_TIMEOUT);
+        let map = channel.map::<u8, i64>("map").with_timeout(OPERATION_TIMEOUT);
         let began = self.net.elapsed();
         let expected = if object == MOVING_OBJECT { self.guess_moving() } else { 0 };
         // A write is recorded first, because its host may crash before it returns.

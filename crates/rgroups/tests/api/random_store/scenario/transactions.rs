@@ -8,7 +8,7 @@ use crate::random_store::history::Call;
 use rgroups::{Channel, CoordinationError, Map};
 
 fn entries(channel: &Channel) -> Map<i64, i64> {
-    channel.map("moving").timeout(OPERATION_TIMEOUT)
+    channel.map("moving").with_timeout(OPERATION_TIMEOUT)
 }
 
 impl App {
@@ -44,7 +44,7 @@ impl App {
         new: i64,
     ) -> Result<bool, CoordinationError> {
         let entries = entries(channel);
-        let transaction = channel.transaction().timeout(OPERATION_TIMEOUT);
+        let transaction = channel.transaction().with_timeout(OPERATION_TIMEOUT);
         let transaction = if expected == 0 {
             // The initial value has no entry, so another map records that it was replaced.
             let started = channel.map::<u8, bool>("started");
