@@ -112,7 +112,7 @@ impl Channel {
 
     fn topic(&self, name: &str, echo: bool) -> PyResult<Topic> {
         check_topic_name(name)?;
-        Ok(Topic::new(self.channel.get()?.topic(name).echo(echo)))
+        Ok(Topic::new(self.channel.get()?.topic(name).with_echo(echo)))
     }
 
     fn subscribe(

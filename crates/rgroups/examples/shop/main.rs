@@ -80,7 +80,7 @@ impl Shop {
         Ok(Self {
             prices: channel.map("prices"),
             sessions: channel.map("sessions").with_ttl(Duration::from_secs(3_600)),
-            invalidations: channel.topic("invalidate").echo(false),
+            invalidations: channel.topic("invalidate").with_echo(false),
             cache: Arc::default(),
             served,
             channel,

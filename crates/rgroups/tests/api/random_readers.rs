@@ -86,7 +86,7 @@ fn spawn_task(
     plan: Plan,
     rng: &mut Rng,
 ) -> tokio::task::JoinHandle<Duration> {
-    let topic = channel.topic::<Value>("t").echo(false);
+    let topic = channel.topic::<Value>("t").with_echo(false);
     let reading = read(subscription, size(channel) - 1, Rng::new(rng.next_u64()));
     let publishing = publish(topic, plan.pause_probability, Rng::new(rng.next_u64()));
     let mut first = reading.map(|()| Duration::ZERO).boxed();

@@ -87,7 +87,7 @@ fn publisher_chooses_whether_it_receives_its_own_messages() {
             let topic = b.topic::<u32>("t");
             let (mut own, mut other) =
                 (topic.subscribe().await, a.topic::<u32>("t").subscribe().await);
-            topic.clone().echo(false).publish(&1).await.unwrap();
+            topic.clone().with_echo(false).publish(&1).await.unwrap();
             topic.publish(&2).await.unwrap();
             assert_eq!([next(&mut other).await, next(&mut other).await], [1, 2]);
             assert_eq!(next(&mut own).await, 2);

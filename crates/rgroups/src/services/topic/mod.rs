@@ -222,7 +222,7 @@ impl<T, C> Topic<T, C> {
     /// Sets whether this member's own subscriptions receive what this handle publishes. Default:
     /// `true`.
     #[must_use]
-    pub fn echo(self, echo: bool) -> Self {
+    pub fn with_echo(self, echo: bool) -> Self {
         Self { echo, ..self }
     }
 
@@ -318,7 +318,7 @@ impl<T, C: Encoder<T>> Topic<T, C> {
     /// member's earlier messages on the topic.
     ///
     /// This includes this member's own subscriptions, so another task must read them, or the handle
-    /// must have no [echo](Topic::echo). A member without a subscription is listed in
+    /// must have no [echo](Topic::with_echo). A member without a subscription is listed in
     /// [`SyncOutcome::not_subscribed`]. The outcome also lists the members that have failed or missed
     /// [earlier messages](SyncOutcome#earlier-messages), unless this handle has reported that before.
     ///

@@ -149,7 +149,7 @@ fn publishers_keep_their_order_and_a_close_waits_for_their_messages() {
             }
         });
         let publish = async |task| {
-            let numbers = a.topic::<(u8, u32)>("numbers").echo(false);
+            let numbers = a.topic::<(u8, u32)>("numbers").with_echo(false);
             for number in 0..20_000 {
                 numbers.publish(&(task, number)).await.unwrap();
             }

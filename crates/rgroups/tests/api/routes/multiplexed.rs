@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 fn topic(channel: &Channel) -> Topic<String> {
-    channel.topic("t").echo(false)
+    channel.topic("t").with_echo(false)
 }
 
 /// Publishes forever, and counts the messages.

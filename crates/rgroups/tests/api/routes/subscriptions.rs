@@ -87,7 +87,7 @@ fn publisher_awaits_its_own_subscription_unless_echo_is_off() {
         let topic = a.topic::<u8>("t");
         assert_eq!(topic.publish_and_wait(&1).await.unwrap().not_subscribed.len(), 2);
         let mut own = topic.subscribe().await;
-        let outcome = topic.clone().echo(false).publish_and_wait(&2).await.unwrap();
+        let outcome = topic.clone().with_echo(false).publish_and_wait(&2).await.unwrap();
         assert_eq!(outcome.not_subscribed.len(), 2);
 
         let publishing = begin(topic.publish_and_wait(&3)).await;
