@@ -35,7 +35,8 @@ async fn join(name: &str) -> Result<Channel, ConnectError> {
         .serve(SUM, |caller, ()| async move {
             let options = CallOptions::default().with_timeout(caller.remaining());
             let shares = caller.channel().call_many(Targets::All, SHARE, &(), options).await;
-            let shares = shares.map_err(|e| e.to_string())?.all_ok().map_err(|e| e.to_string())?;
+            let shares =
+                shares.map_err(|e| e.to_string())?.require_all().map_err(|e| e.to_string())?;
             Ok(shares.iter().map(|(_, share)| share).sum())
         })
         .join("rpc-example")

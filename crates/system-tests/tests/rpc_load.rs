@@ -185,7 +185,7 @@ impl Observations {
     fn compare(&mut self, channel: &Channel, names: &HashMap<Address, String>) {
         let options = CallOptions::default().with_timeout(TIMEOUT);
         let all = block_on(channel.call_many(Targets::All, DONE, &(), options));
-        let all = all.expect("sent").all_ok().expect("all surviving members respond");
+        let all = all.expect("sent").require_all().expect("all surviving members respond");
         for (member, (bits, duplicates)) in all {
             let name = names.get(&member).map_or("?", String::as_str);
             let lost = self

@@ -133,7 +133,7 @@ impl Invoker {
             };
             let responses = self.ch.call_bytes(to, method, args, options.clone()).await;
             responses
-                .and_then(|responses| responses.all_ok())
+                .and_then(|responses| responses.require_all())
                 .map_err(|e| format!("RPC {method} failed: {e}"))?;
             let mut timings =
                 timings.lock().map_err(|e| format!("cannot record the latency: {e}"))?;

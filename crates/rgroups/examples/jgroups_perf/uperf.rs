@@ -84,7 +84,8 @@ fn value() -> ObjectValue {
 }
 
 async fn call(channel: &Channel, to: Address, call: ValueCall) -> Result<ObjectValue, Error> {
-    let mut responses = channel.call_values(to, call, CallOptions::default()).await?.all_ok()?;
+    let mut responses =
+        channel.call_values(to, call, CallOptions::default()).await?.require_all()?;
     Ok(responses.pop().ok_or("no response")?.1)
 }
 

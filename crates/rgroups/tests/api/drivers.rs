@@ -172,7 +172,7 @@ async fn until_lent(a: &Channel, threads: &std::sync::mpsc::Receiver<std::thread
     while !threads.try_iter().any(|id| id == std::thread::current().id()) {
         assert!(Instant::now() < deadline, "no turn has run on the runtime");
         let responses = a.call_bytes(a.address(), "thread", "", CallOptions::default()).await;
-        responses.expect("sent").all_ok().expect("answered");
+        responses.expect("sent").require_all().expect("answered");
     }
 }
 

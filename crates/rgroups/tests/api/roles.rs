@@ -34,7 +34,7 @@ fn call_to_a_role_reaches_its_members_or_fails() {
             web.call_many(Targets::Role(role.into()), PING, &(), options)
         };
         let responses = call("worker", vec![]).await.unwrap();
-        assert_eq!(responses.all_ok().unwrap(), [(worker.address(), ())]);
+        assert_eq!(responses.require_all().unwrap(), [(worker.address(), ())]);
         for role in ["absent", "web"] {
             let error = call(role, vec![web.address()]).await.unwrap_err();
             assert_eq!(error, RpcError::NoTargets { role: Some(role.into()) });
@@ -99,7 +99,7 @@ fn administrative_coordinator_is_hidden_but_can_send_and_be_addressed() {
 
         for caller in [&a, &tool] {
             let responses = caller.call_all(PING, &()).await.unwrap();
-            assert_eq!(responses.all_ok().unwrap(), [(a.address(), ())]);
+            assert_eq!(responses.require_all().unwrap(), [(a.address(), ())]);
         }
         let both = vec![a.address(), tool.address()];
         let responses = a.call_many(both, PING, &(), CallOptions::default()).await.unwrap();
@@ -126,7 +126,7 @@ fn outcomes_omit_an_administrative_member_that_is_stalled_or_crashed() {
             let options = AckOptions::default().with_timeout(ms(100));
             let sent = a.send_and_wait(Message::multicast("m"), options).await.unwrap();
             assert_eq!(listed(sent).len(), 2);
-            assert_eq!(a.call_all(PING, &()).await.unwrap().all_ok().unwrap().len(), 2);
+            assert_eq!(a.call_all(PING, &()).await.unwrap().require_all().unwrap().len(), 2);
             assert_eq!(listed(a.flush(Some(secs(60))).await.unwrap()).len(), 2);
         }
     });
@@ -153,8 +153,8 @@ fn call_all_stays_totally_ordered_and_skips_the_administrative_sequencer() {
 
         // With unicasts, each caller would execute its own request first.
         let (first, second) = tokio::join!(a.call_all(APPEND, &1), b.call_all(APPEND, &2));
-        assert_eq!(first.unwrap().all_ok().unwrap().len(), 2);
-        assert_eq!(second.unwrap().all_ok().unwrap().len(), 2);
+        assert_eq!(first.unwrap().require_all().unwrap().len(), 2);
+        assert_eq!(second.unwrap().require_all().unwrap().len(), 2);
         let [at_tool, at_a, at_b] = logs.map(|log| log.lock().unwrap().clone());
         assert_eq!(at_a, at_b);
         assert!(at_tool.is_empty());

@@ -68,7 +68,7 @@ fn call_all_returns_responses_in_view_order() {
         let group = cluster_with(&config(kind), 3, |_, builder| adder(builder));
         let sums = block_on(group[1].ch.call_all(ADD, &(2, 3))).expect("sent");
         let five: Vec<_> = group.iter().map(|m| (m.ch.address(), 5)).collect();
-        assert_eq!(sums.all_ok(), Ok(five));
+        assert_eq!(sums.require_all(), Ok(five));
     }
 }
 

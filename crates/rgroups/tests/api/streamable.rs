@@ -94,7 +94,7 @@ fn streamable_argument_needs_a_decoder_unless_it_is_last() {
         let unknown = ObjectValue::from(Streamable::named("Order", b"apple"));
         let call = async |first: &ObjectValue, second: &ObjectValue| {
             let call = ValueCall::new("second").arg(first.clone()).arg(second.clone());
-            a.call_values(b.address(), call, CallOptions::default()).await.unwrap().all_ok()
+            a.call_values(b.address(), call, CallOptions::default()).await.unwrap().require_all()
         };
         assert_eq!(call(&known, &unknown).await.unwrap(), [(b.address(), unknown.clone())]);
         assert!(call(&unknown, &known).await.is_err());

@@ -206,7 +206,7 @@ fn call_the_group(releases: &[&'static str]) {
         let add = ValueCall::new("add").arg(20).arg(22);
         let rows = block_on(pair.channel.call_values(vec![pair.j, pair.r], add, options.clone()));
         let both = vec![(pair.j, ObjectValue::Int(42)), (pair.r, ObjectValue::Int(42))];
-        assert_eq!(rows.expect("the RPC is sent").all_ok(), Ok(both));
+        assert_eq!(rows.expect("the RPC is sent").require_all(), Ok(both));
         let typed: Method<(i64, i64), i64, String> = Method::new("add");
         let rows = block_on(pair.channel.call_many(Targets::All, typed, &(1, 2), options))
             .expect("the RPC is sent");

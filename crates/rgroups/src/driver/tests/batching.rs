@@ -63,7 +63,7 @@ async fn concurrent_calls_share_packets() {
         callers.spawn(async move {
             for _ in 0..CALLS {
                 let responses = client.call_bytes(to, "echo", "x", CallOptions::default()).await;
-                responses.expect("is sent").all_ok().expect("succeeds");
+                responses.expect("is sent").require_all().expect("succeeds");
             }
         });
     }

@@ -395,7 +395,7 @@ impl<T, E> Responses<T, E> {
     ///
     /// # Errors
     /// Returns the first error if any target failed.
-    pub fn all_ok(self) -> Result<Vec<(Address, T)>, E> {
+    pub fn require_all(self) -> Result<Vec<(Address, T)>, E> {
         self.entries.into_iter().map(|(member, entry)| Ok((member, entry?))).collect()
     }
 
