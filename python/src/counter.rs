@@ -28,7 +28,7 @@ impl Counter {
 
     fn add(&self, delta: i64) -> PyResult<Operation> {
         let counter = self.0.get()?.clone();
-        Ok(Operation::new(async move { counter.add_and_get(delta).await }))
+        Ok(Operation::new(async move { counter.add(delta).await }))
     }
 
     fn compare_and_swap(&self, expected: i64, update: i64) -> PyResult<Operation> {

@@ -116,7 +116,7 @@ async fn execute(
     let value = match operation {
         Operation::Get => call!(counter.get())?,
         Operation::Set(value) => call!(counter.set(value)).map(|()| value)?,
-        Operation::Add(delta) => call!(counter.add_and_get(delta))?,
+        Operation::Add(delta) => call!(counter.add(delta))?,
         Operation::Cas { expected, update } => {
             let previous = call!(counter.compare_and_swap(expected, update))?;
             let swapped = previous == expected;

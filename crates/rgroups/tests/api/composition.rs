@@ -120,7 +120,7 @@ fn only_the_jgroups_counter_depends_on_the_coordinator() {
         let a = join(net.host("A").builder()).await;
         let builder = net.host("B").builder_with(Config::udp().on_top("COUNTER").unwrap());
         let b = join(builder.voters(1)).await;
-        assert_eq!(b.counter("n").add_and_get(5).await, Ok(5));
+        assert_eq!(b.counter("n").add(5).await, Ok(5));
         assert!(b.lock("l").try_lock(secs(6)).await.is_ok());
 
         let counter = jgroups::Counter::new(&b, "n").with_timeout(secs(5));

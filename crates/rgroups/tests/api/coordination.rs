@@ -29,7 +29,7 @@ fn counter_can_be_set_swapped_and_deleted() {
         assert_eq!(counter.set(3).await, Ok(()));
         assert_eq!(counter.compare_and_swap(4, 9).await, Ok(3));
         assert_eq!(counter.compare_and_swap(3, 9).await, Ok(3));
-        assert_eq!(a.counter("c").add_and_get(-1).await, Ok(8));
+        assert_eq!(a.counter("c").add(-1).await, Ok(8));
         assert_eq!(counter.delete().await, Ok(()));
         assert_eq!(counter.get().await, Ok(7));
     });

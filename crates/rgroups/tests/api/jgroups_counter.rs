@@ -43,7 +43,7 @@ fn concurrent_increments_add_up_over_tcp() {
 fn counter_value_survives_a_killed_coordinator() {
     let members = cluster(&counter_config(Kind::InProcess), 3);
     for m in &members {
-        block_on(Counter::new(&m.ch, "sum").add_and_get(5)).expect("applied");
+        block_on(Counter::new(&m.ch, "sum").add(5)).expect("applied");
     }
     members[0].ch.kill();
     let c = Counter::new(&members[2].ch, "sum").with_timeout(Duration::from_secs(50));
@@ -59,7 +59,7 @@ fn a_counter_can_be_set_swapped_and_deleted() {
         assert_eq!(c.set(3).await, Ok(()));
         assert_eq!(c.compare_and_swap(4, 9).await, Ok(3));
         assert_eq!(c.compare_and_swap(3, 9).await, Ok(3));
-        assert_eq!(c.add_and_get(-1).await, Ok(8));
+        assert_eq!(c.add(-1).await, Ok(8));
         assert_eq!(c.delete().await, Ok(()));
         assert_eq!(c.get().await, Ok(7));
     });

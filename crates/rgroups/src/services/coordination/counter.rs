@@ -22,7 +22,7 @@ use crate::Channel;
 /// let channel = builder.join("tickets").await?;
 /// let tickets = channel.counter("tickets");
 /// assert_eq!(tickets.increment().await?, 1);
-/// assert_eq!(tickets.add_and_get(10).await?, 11);
+/// assert_eq!(tickets.add(10).await?, 11);
 /// assert_eq!(tickets.compare_and_swap(11, 0).await?, 11);
 /// # Ok(()) }
 /// ```
@@ -117,13 +117,13 @@ impl Counter {
     }
 
     /// Adds `delta`, wrapping on overflow, and returns the new value.
-    pub async fn add_and_get(&self, delta: i64) -> Result<i64, CoordinationError> {
+    pub async fn add(&self, delta: i64) -> Result<i64, CoordinationError> {
         self.execute("add to", CounterAction::AddAndGet(delta)).await
     }
 
     /// Adds 1 and returns the new value.
     pub async fn increment(&self) -> Result<i64, CoordinationError> {
-        self.add_and_get(1).await
+        self.add(1).await
     }
 
     /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals

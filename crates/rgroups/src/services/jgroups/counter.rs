@@ -27,7 +27,7 @@ use std::time::Duration;
 /// let ch = Channel::builder(config).join("tickets").await?;
 /// let tickets = jgroups::Counter::new(&ch, "tickets");
 /// assert_eq!(tickets.increment().await?, 1);
-/// assert_eq!(tickets.add_and_get(10).await?, 11);
+/// assert_eq!(tickets.add(10).await?, 11);
 /// assert_eq!(tickets.compare_and_swap(11, 0).await?, 11);
 /// # ch.close().await?;
 /// # Ok(()) }) }
@@ -135,13 +135,13 @@ impl Counter {
     }
 
     /// Adds `delta`, wrapping on overflow, and returns the new value.
-    pub async fn add_and_get(&self, delta: i64) -> Result<i64, CounterError> {
+    pub async fn add(&self, delta: i64) -> Result<i64, CounterError> {
         self.execute(CounterAction::AddAndGet(delta)).await
     }
 
     /// Adds 1 and returns the new value.
     pub async fn increment(&self) -> Result<i64, CounterError> {
-        self.add_and_get(1).await
+        self.add(1).await
     }
 
     /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals

@@ -68,7 +68,7 @@ async fn check(sample: &Path) -> Result {
     let directory = unpack(sample, "upgraded")?;
     let channel = open(&directory.0, "sample").await?;
     check_entries(&channel).await?;
-    assert_eq!(channel.counter("orders").add_and_get(1).await?, 43);
+    assert_eq!(channel.counter("orders").add(1).await?, 43);
     let old_token = channel.map::<String, u64>("tokens").get(&"held".to_owned()).await?;
     let new_token = channel.lock("other").lock().await?.token();
     assert!(old_token.is_some_and(|old| old < new_token), "{old_token:?}, then {new_token}");
