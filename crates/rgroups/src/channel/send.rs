@@ -198,12 +198,13 @@ impl Channel {
     /// [`Flags::RSVP`].
     ///
     /// # Errors
-    /// Returns [`TrySendError::NoCredits`], with the message and the limiting member, if the send
+    /// Returns [`TrySendError::Full`], with the message and the limiting member, if the send
     /// would have to wait. Returns [`TrySendError::Other`] if the message is refused.
     pub fn try_send(&self, message: Message) -> Result<(), TrySendError> {
         self.cursor.note_send();
-        self.try_send_wire(self.prepare(message.clone())?, &RAW, |blocked_on| {
-            TrySendError::NoCredits { blocked_on, message: Box::new(message) }
+        self.try_send_wire(self.prepare(message.clone())?, &RAW, |blocked_on| TrySendError::Full {
+            blocked_on,
+            message: Box::new(message),
         })
     }
 

@@ -397,7 +397,7 @@ pub enum TrySendError {
          split".to_owned(),
         |a| format!("flow control is waiting for {} to process earlier messages", Named(a)),
     ))]
-    NoCredits {
+    Full {
         /// The member whose credit is exhausted, if known.
         blocked_on: Option<Address>,
         /// The unsent message.
@@ -413,14 +413,14 @@ readable_debug!(TrySendError);
 impl Diagnose for TrySendError {
     fn code(&self) -> &'static str {
         match self {
-            TrySendError::NoCredits { .. } => "RG0410",
+            TrySendError::Full { .. } => "RG0410",
             TrySendError::Other(e) => e.code(),
         }
     }
 
     fn hint(&self) -> Option<String> {
         match self {
-            TrySendError::NoCredits { .. } => {
+            TrySendError::Full { .. } => {
                 Some("use send to wait for credit, or drop the message".into())
             }
             TrySendError::Other(e) => e.hint(),

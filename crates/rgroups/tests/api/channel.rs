@@ -161,7 +161,7 @@ fn cancelled_send_is_never_delivered(kind: Kind) {
     loop {
         match members[0].ch.try_send(Message::multicast(numbered(sent, 50_000))) {
             Ok(()) => sent += 1,
-            Err(TrySendError::NoCredits { message, .. }) => {
+            Err(TrySendError::Full { message, .. }) => {
                 assert_eq!(message.len(), 50_000, "the message is returned");
                 break;
             }
