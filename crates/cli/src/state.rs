@@ -211,7 +211,7 @@ impl Progress {
 
 fn failed(e: &StateError) -> Failure {
     let f = match e {
-        StateError::NoProvider { .. } | StateError::TimedOut { .. } => Failure::join(e.to_string()),
+        StateError::NoProvider { .. } | StateError::Timeout { .. } => Failure::join(e.to_string()),
         _ => Failure::run(format!("cannot fetch the state: {e}")),
     };
     match e.hint() {

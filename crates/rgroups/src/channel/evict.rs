@@ -36,7 +36,7 @@ impl Channel {
         match self.request(request, Some(TIMEOUT)).await.map_err(EvictError::Refused)? {
             EvictOutcome::Removed { acknowledged } => Ok(Eviction { acknowledged }),
             EvictOutcome::NotMember => Err(EvictError::NotMember(member)),
-            EvictOutcome::TimedOut => Err(EvictError::TimedOut { member, timeout: TIMEOUT }),
+            EvictOutcome::TimedOut => Err(EvictError::Timeout { member, timeout: TIMEOUT }),
         }
     }
 

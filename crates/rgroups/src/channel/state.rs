@@ -22,7 +22,7 @@ impl Channel {
     /// If another task reads the events, that task must also install the state.
     ///
     /// # Errors
-    /// Returns [`StateError::TimedOut`] after `timeout`. `BARRIER.max_close_time` (default 60 s)
+    /// Returns [`StateError::Timeout`] after `timeout`. `BARRIER.max_close_time` (default 60 s)
     /// also applies, because senders may be blocked during the transfer. With STATE_TRANSFER it
     /// limits the whole transfer; with STATE and STATE_SOCK it limits the time without progress.
     /// See [`StateError`] for the other errors.

@@ -70,7 +70,7 @@ pub enum EvictError {
     ReasonTooLong(usize),
     /// The member was still in the view at the deadline. It may have stopped nevertheless.
     #[error("timed out after {timeout:?} waiting for a view without {}", Named(*.member))]
-    TimedOut {
+    Timeout {
         /// The member to evict.
         member: Address,
         /// The time waited.
@@ -87,13 +87,13 @@ impl Diagnose for EvictError {
     fn code(&self) -> &'static str {
         match self {
             Self::Refused(error) => error.code(),
-            Self::NotMember(_) | Self::ReasonTooLong(_) | Self::TimedOut { .. } => "RG0316",
+            Self::NotMember(_) | Self::ReasonTooLong(_) | Self::Timeout { .. } => "RG0316",
         }
     }
 
     fn hint(&self) -> Option<String> {
         let hint = "a JGroups coordinator removes only members that no longer respond; stop the \
                     member's process instead";
-        matches!(self, Self::TimedOut { .. }).then(|| hint.to_owned())
+        matches!(self, Self::Timeout { .. }).then(|| hint.to_owned())
     }
 }

@@ -38,7 +38,7 @@ pub enum StateError {
     },
     /// The transfer timed out.
     #[error("state transfer timed out after {after:?}: {}", listed(.tried))]
-    TimedOut {
+    Timeout {
         /// The elapsed time.
         after: Duration,
         /// The attempts that were made.
@@ -101,7 +101,7 @@ impl Diagnose for StateError {
     fn code(&self) -> &'static str {
         match self {
             StateError::NoProvider { .. } => "RG0602",
-            StateError::TimedOut { .. } => "RG0603",
+            StateError::Timeout { .. } => "RG0603",
             StateError::NotMember(_) => "RG0604",
             StateError::Busy => "RG0605",
             StateError::NotInStack => "RG0606",
@@ -119,7 +119,7 @@ impl Diagnose for StateError {
                  Receiver::get_state"
                     .into(),
             ),
-            StateError::TimedOut { .. } => Some(
+            StateError::Timeout { .. } => Some(
                 "check that the provider reads its events, increase the timeout (up to \
                  BARRIER.max_close_time), or fetch from another member"
                     .into(),

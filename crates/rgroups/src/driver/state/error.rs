@@ -39,7 +39,7 @@ impl StateError {
         };
         match failure.end {
             StateEnd::NoProvider => StateError::NoProvider { view: view(), tried },
-            StateEnd::TimedOut { after } => StateError::TimedOut { after, tried },
+            StateEnd::TimedOut { after } => StateError::Timeout { after, tried },
             StateEnd::NotMember(m) => StateError::NotMember(Address(m)),
             StateEnd::Busy => StateError::Busy,
             StateEnd::NotInStack => StateError::NotInStack,
