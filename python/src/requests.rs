@@ -39,7 +39,7 @@ impl Request {
 impl Request {
     #[getter]
     fn source(&self) -> PyResult<Address> {
-        Ok(Address(self.0.get()?.0.from))
+        Ok(Address(self.0.get()?.0.source))
     }
 
     #[getter]

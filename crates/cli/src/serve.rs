@@ -30,7 +30,7 @@ pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
         async move {
             let outcome = execute(&command, &args).await;
             // The receiver is dropped only when the command is exiting.
-            let _ = served_tx.send(CompletedRpc { from: caller.from, outcome: outcome.clone() });
+            let _ = served_tx.send(CompletedRpc { from: caller.source, outcome: outcome.clone() });
             outcome
         }
     };

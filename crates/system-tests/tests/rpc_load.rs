@@ -87,12 +87,12 @@ fn serve(builder: ChannelBuilder) -> ChannelBuilder {
     let report = Arc::clone(&work);
     builder
         .serve(WORK, move |caller: Caller, n: u32| {
-            work.lock().expect("not poisoned").record(caller.from, n);
+            work.lock().expect("not poisoned").record(caller.source, n);
             async move { Ok(n ^ 0x5555) }
         })
         .serve(DONE, move |caller: Caller, (): ()| {
             let done = report.lock().expect("not poisoned");
-            let bits = done.by_client.get(&caller.from).cloned().unwrap_or_default();
+            let bits = done.by_client.get(&caller.source).cloned().unwrap_or_default();
             let duplicates = done.duplicates;
             async move { Ok((bits, duplicates)) }
         })

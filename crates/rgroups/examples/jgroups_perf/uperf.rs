@@ -59,7 +59,7 @@ pub(super) async fn run(builder: ChannelBuilder) -> Result<(), Error> {
             respond(ObjectValue::Null)
         })
         .serve_values(START, |caller, _| {
-            let test = test(caller.channel().clone(), caller.from);
+            let test = test(caller.channel().clone(), caller.source);
             tokio::spawn(async { test.await.inspect_err(|error| eprintln!("error: {error}")) });
             respond(ObjectValue::Null)
         })

@@ -130,7 +130,7 @@ fn nested_rpcs_complete_with_one_thread_per_member() {
     let call_back = |caller: Caller, left: u32| async move {
         let Some(left) = left.checked_sub(1) else { return Ok(0) };
         let options = CallOptions::default().with_timeout(caller.remaining());
-        let below = caller.channel().call_with(caller.from, DEEP, &left, options).await;
+        let below = caller.channel().call_with(caller.source, DEEP, &left, options).await;
         below.map(|n| n + 1).map_err(|e| e.to_string())
     };
     let runtimes = [one_thread(), one_thread()];
@@ -308,7 +308,7 @@ fn driver_thread_handlers_run_in_order_and_may_nest() {
                 async { Ok(()) }
             })
             .serve(SUM, |caller, pair| async move {
-                caller.channel().call(caller.from, ADD, &pair).await.map_err(|e| e.to_string())
+                caller.channel().call(caller.source, ADD, &pair).await.map_err(|e| e.to_string())
             })
             .serve_on_driver_thread()
     });

@@ -81,7 +81,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Ok(Order { count: order.count * 2, ..order })
         })
         .serve(CALL_BACK, |caller, name| async move {
-            Ok(format!("{:?}", caller.channel().call(caller.from, GREET, &name).await))
+            Ok(format!("{:?}", caller.channel().call(caller.source, GREET, &name).await))
         })
         .serve(RESTOCK, |caller, key| async move {
             let orders = caller.channel().map::<(String, i64), Order>("orders");

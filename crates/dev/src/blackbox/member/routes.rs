@@ -31,7 +31,7 @@ pub(super) fn serve(builder: ChannelBuilder, log: Log) -> ChannelBuilder {
     let log = Arc::new(log);
     builder.serve(WORK, move |caller, id: CallId| {
         let log = Arc::clone(&log);
-        let from = member_id(caller.from);
+        let from = member_id(caller.source);
         async move {
             sleep(Duration::from_millis(u64::from(id % 8))).await;
             log.write(&Record::Route(RouteRecord::Consumed { from, id }));

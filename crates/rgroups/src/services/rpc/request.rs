@@ -225,7 +225,7 @@ async fn run(
     let headers = headers.ok_or(Failure::Unreadable)?;
     let span = tracing::info_span!(parent: None, "rpc", method = dispatcher.inbox.route.name(), caller = shared.label(from));
     headers.set_parent_of(&span);
-    let caller = Caller { from, waits, headers, until, clock, channel };
+    let caller = Caller { source: from, waits, headers, until, clock, channel };
     let outcome = span.in_scope(|| match (&**dispatcher.handler, invocation) {
         (Handler::Bytes(h), Invocation::Bytes { args, .. }) => Ok(h(caller, args)),
         (Handler::Values(h), Invocation::Values(call)) => {

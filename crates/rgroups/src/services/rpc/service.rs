@@ -40,7 +40,7 @@ use crate::{
 #[non_exhaustive]
 pub struct Caller {
     /// The calling member.
-    pub from: Address,
+    pub source: Address,
     /// Whether the caller waits for a response.
     pub waits: bool,
     /// The headers of the call.

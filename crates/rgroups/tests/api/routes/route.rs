@@ -134,7 +134,7 @@ pub(super) async fn join_and_read(
         if let Route::Rpc(name) = route {
             let handler = handler.clone();
             builder = builder.serve(method(name), move |caller: Caller, payload: String| {
-                let delivery = Delivery::new(caller.channel(), route, caller.from, &payload);
+                let delivery = Delivery::new(caller.channel(), route, caller.source, &payload);
                 handler.clone().handle(delivery)
             });
         }
