@@ -80,7 +80,7 @@ impl Shared {
         if state.loss.is_some() {
             return state.loss;
         }
-        let lease = state.held.as_ref().and_then(|held| held.is_lost()).map(Loss::Library);
+        let lease = state.held.as_ref().and_then(|held| held.loss()).map(Loss::Library);
         let loss = lease.or_else(|| state.overdue(self.channel.uptime()))?;
         drop(state);
         Some(self.mark_lost(loss))

@@ -171,8 +171,8 @@ async fn run_locked(
             kill_at.get_or_insert(Instant::now() + a.grace);
         }
     };
-    if is_expiring || guard.is_lost().is_some() {
-        let why = match guard.is_lost() {
+    if is_expiring || guard.loss().is_some() {
+        let why = match guard.loss() {
             Some(loss) => loss.to_string(),
             None => {
                 "the lease was about to expire because this member did not reach the store".into()

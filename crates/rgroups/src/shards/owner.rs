@@ -151,7 +151,7 @@ impl<S> Owner<S> {
     async fn wait_for_handover(&self, guard: &LockGuard) -> Option<SemaphorePermit<'_>> {
         // The supervisor looks for lost leases, which spares each shard a timer.
         let is_urgent =
-            |slot: &Slot<S>| slot.assignment == Assignment::Revoked || guard.is_lost().is_some();
+            |slot: &Slot<S>| slot.assignment == Assignment::Revoked || guard.loss().is_some();
         let is_claimed = |slot: &Slot<S>| slot.assignment == Assignment::Claimed;
         loop {
             self.slot().wait_until(|slot| is_urgent(slot) || is_claimed(slot)).await;
@@ -172,7 +172,7 @@ impl<S> Owner<S> {
         limit: &Semaphore,
         start: impl FnOnce() -> F,
     ) -> Result<T, Setback> {
-        if let Some(loss) = guard.is_lost() {
+        if let Some(loss) = guard.loss() {
             return Err(Setback::Lost(loss));
         }
         let _permit = limit.acquire().await;

@@ -171,7 +171,7 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         let (mut obstacle, mut highest_severity) = (None, 0);
         for (index, slot) in (0..).zip(&self.slots) {
             let state = slot.lock();
-            let is_lost = state.serving().map(|ownership| ownership.guard.is_lost().is_some());
+            let is_lost = state.serving().map(|ownership| ownership.guard.loss().is_some());
             is_served.push(is_lost == Some(false));
             if severity(&state.phase) > highest_severity
                 && let Some(reason) = state.obstacle(&self.channel)

@@ -50,7 +50,7 @@ fn holders_and_leaders_survive_joins_leaves_and_crashes_of_others() {
         let mut check = async |after: &str| {
             let change = timeout(secs(20), leaders.next()).await;
             assert!(change.is_err(), "after {after}: {change:?}");
-            assert_eq!(guards.each_ref().map(|guard| guard.is_lost()), [None; 3], "after {after}");
+            assert_eq!(guards.each_ref().map(|guard| guard.loss()), [None; 3], "after {after}");
             assert_eq!(failure(c.lock("of a voter").try_lock(ms(0)).await), ErrorKind::Held);
         };
 
@@ -85,7 +85,7 @@ fn minority_loses_its_locks_and_cannot_write() {
 
             net.partition([&hosts[isolated]], [&hosts[1], &hosts[2 - isolated]]);
             let new = majority.lock("l").lock().await.unwrap();
-            assert_eq!(old.is_lost(), Some(LockLoss::Expired));
+            assert_eq!(old.loss(), Some(LockLoss::Expired));
             assert!(new.token() > old.token());
             until(|| size(minority) == 1).await;
             for error in [
@@ -107,7 +107,7 @@ fn minority_loses_its_locks_and_cannot_write() {
             until(|| is_available(minority)).await;
             assert_eq!(minority.counter("n").increment().await, Ok(1_002));
             assert_eq!(map.get(&1).await, Ok(Some(1)));
-            assert_eq!((old.is_lost(), new.is_lost()), (Some(LockLoss::Expired), None));
+            assert_eq!((old.loss(), new.loss()), (Some(LockLoss::Expired), None));
         });
     }
 }
@@ -230,7 +230,7 @@ fn recovery_reports_the_loss_after_two_of_three_voters_restart() {
             until(|| !is_available(&members[survivor])).await;
             restarted[0].recover_store(false).await.unwrap();
             assert!(token(&restarted[0]).await > old.token());
-            assert!(old.is_lost().is_some());
+            assert!(old.loss().is_some());
             assert_eq!(changes.next().await, Some(MapEvent::StateLost));
             assert_eq!(members[survivor].store_status().unwrap().state_losses, 1);
             for member in restarted.iter().chain([&members[survivor]]) {
@@ -310,6 +310,6 @@ fn growing_to_five_voters_and_shrinking_keeps_the_state() {
         assert_eq!(e.map("m").get(&1).await, Ok(Some(1)));
         let status = e.store_status().unwrap();
         assert_eq!((status.target_voters, status.id), (3, id));
-        assert_eq!(guard.is_lost(), None);
+        assert_eq!(guard.loss(), None);
     });
 }

@@ -81,7 +81,7 @@ fn lock_of_an_evicted_member_expires_instead_of_being_released() {
         let guard = c.lock("deploy").lock().await.unwrap();
         let (valid_until, began) = (Instant::now() + guard.valid_for(), Instant::now());
         a.evict(c.address(), "").await.unwrap();
-        assert!(guard.is_lost().is_some());
+        assert!(guard.loss().is_some());
         let next = a.lock("deploy").lock().await.unwrap();
         assert!(Instant::now() >= valid_until && began.elapsed() < 3 * LEASE);
         assert!(next.token() > guard.token());

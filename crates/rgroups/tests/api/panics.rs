@@ -70,7 +70,7 @@ async fn panics_in_handlers_filters_and_destructors_affect_only_their_call() {
         assert_eq!(b.call_with(b.address(), PING, &(), with(filter)).await, Ok(()));
 
         assert_eq!(a.call(b.address(), PING, &()).await, Ok(()));
-        assert_eq!(guard.is_lost(), None);
+        assert_eq!(guard.loss(), None);
         // This drops the handlers.
         assert_eq!(b.shutdown(TIMEOUT).await, Ok(()));
         assert!(a.lock("l").try_lock(TIMEOUT).await.is_ok());

@@ -111,10 +111,10 @@ impl App {
 
     async fn hold_lock(self, channel: Channel) {
         let Ok(guard) = channel.lock("l").try_lock(secs(8)).await.map(Arc::new) else { return };
-        if guard.is_lost().is_none() {
+        if guard.loss().is_none() {
             let (is_alone, is_highest) = {
                 let mut observed = self.observed();
-                observed.guards.retain(|g| g.upgrade().is_some_and(|g| g.is_lost().is_none()));
+                observed.guards.retain(|g| g.upgrade().is_some_and(|g| g.loss().is_none()));
                 observed.guards.push(Arc::downgrade(&guard));
                 let previous = std::mem::replace(&mut observed.highest_token, guard.token());
                 (observed.guards.len() == 1, guard.token() > previous)

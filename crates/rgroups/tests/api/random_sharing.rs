@@ -151,7 +151,7 @@ impl World {
         observed.require(latest == state.token, || {
             format!("{action} of shard {} with token {}, after {latest}", state.index, state.token)
         });
-        let loss = state.witness.is_lost();
+        let loss = state.witness.loss();
         observed.require(loss.is_none(), || {
             format!("{action} of shard {} after the loss of its lease: {loss:?}", state.index)
         });

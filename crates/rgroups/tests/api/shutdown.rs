@@ -149,7 +149,7 @@ fn shutdown_releases_locks_and_leaderships_without_a_lease_wait() {
 
             let began = net.elapsed();
             assert_eq!(holder.shutdown(secs(10)).await, Ok(()));
-            assert_eq!(guard.is_lost(), Some(LockLoss::Closed));
+            assert_eq!(guard.loss(), Some(LockLoss::Closed));
             assert!(waiting.0.await.is_ok() && waiting.1.await.is_ok());
             let took = net.elapsed() - began;
             assert!(took < LEASE / 5, "member {leaving}: {took:?}");

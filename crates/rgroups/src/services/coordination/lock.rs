@@ -290,7 +290,7 @@ impl LockGuard {
     /// Returns how long the lock is certain to remain held even if its lease is not renewed again.
     /// It is zero once the lock is lost.
     pub fn valid_for(&self) -> Duration {
-        match self.is_lost() {
+        match self.loss() {
             Some(_) => Duration::ZERO,
             None => self.store.lease().since(self.lock.channel.shared().clock.now()),
         }
@@ -300,7 +300,7 @@ impl LockGuard {
     ///
     /// This checks the lease against the clock, so it is correct even if the channel is frozen or
     /// the process has just resumed from a pause or a suspend of its host.
-    pub fn is_lost(&self) -> Option<LockLoss> {
+    pub fn loss(&self) -> Option<LockLoss> {
         let now = self.lock.channel.shared().clock.now();
         let mut loss = self.loss.borrow();
         if loss.is_none() && self.store.lease() <= now {
@@ -315,7 +315,7 @@ impl LockGuard {
     /// This method is cancel safe.
     pub async fn lost(&self) -> LockLoss {
         loop {
-            if let Some(loss) = self.is_lost() {
+            if let Some(loss) = self.loss() {
                 return loss;
             }
             self.expiring(Duration::ZERO).await;
@@ -345,7 +345,7 @@ impl LockGuard {
     /// Dropping the future cancels the job.
     pub async fn while_held<F: Future>(&self, job: F) -> Result<F::Output, LockLoss> {
         let mut job = pin!(job);
-        let checked = poll_fn(|cx| match self.is_lost() {
+        let checked = poll_fn(|cx| match self.loss() {
             Some(loss) => Poll::Ready(Err(loss)),
             None => coop::yield_within(self.valid_for(), || job.as_mut().poll(cx)).map(Ok),
         });
@@ -362,7 +362,7 @@ impl LockGuard {
     /// Dropping the future still releases the lock.
     pub async fn unlock(self) -> Result<(), CoordinationError> {
         let lock = &self.lock;
-        if let Some(loss) = self.is_lost() {
+        if let Some(loss) = self.loss() {
             coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }

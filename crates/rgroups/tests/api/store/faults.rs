@@ -65,7 +65,7 @@ fn lost_heartbeats_neither_stop_reads_nor_end_locks() {
             assert!(is_leader(&leader));
             sleep(ms(200)).await;
         }
-        assert_eq!(guard.is_lost(), None);
+        assert_eq!(guard.loss(), None);
     });
 }
 
@@ -98,7 +98,7 @@ fn check_failover(fault: fn(&TestNet, &Host, [&Host; 3])) {
             let outage = load.finish().await;
             assert!(outage < FAILOVER, "{outage:?}");
         }
-        assert_eq!(guard.is_lost(), None);
+        assert_eq!(guard.loss(), None);
     });
 }
 

@@ -106,7 +106,7 @@ fn uniformly_slow_disks_change_neither_leader_nor_voters() {
         delay_syncs(Duration::ZERO);
         sleep(secs(10)).await;
         assert!(voters_are(&b, &[&a, &b, &c]), "{}", status(&b));
-        assert_eq!((metric(&a, "term", "").await, guard.is_lost()), (term, None));
+        assert_eq!((metric(&a, "term", "").await, guard.loss()), (term, None));
     });
 }
 

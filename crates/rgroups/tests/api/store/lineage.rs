@@ -264,7 +264,7 @@ fn written_stores_stay_apart_until_a_command_names_one() {
         client.resolve_store_conflict(ids[1], ids[0]).await.unwrap();
         let all = [&a, &b, &c, &client, &later];
         until(|| all.iter().all(|node| uses(node, ids[1]) && !has_conflict(node))).await;
-        assert_eq!((read(&client, 1).await, guard.is_lost()), (Some(2), None));
+        assert_eq!((read(&client, 1).await, guard.loss()), (Some(2), None));
         assert_eq!((status(&client).state_losses, status(&later).state_losses), (1, 0));
         assert_refused(client.resolve_store_conflict(ids[0], ids[1]).await);
         assert_eq!(retired_value(&later, &a, Some(ids[0])).await, Some(1));
@@ -365,7 +365,7 @@ fn suspended_store_keeps_its_data_and_can_be_chosen() {
         let guard = drill.lock("l").lock().await.unwrap();
         let ids = [id(&origin), id(&drill)];
         meet(&net, &origin, &drill).await;
-        assert!(guard.is_lost().is_some());
+        assert!(guard.loss().is_some());
 
         origin.host.crash();
         drill.host.crash();

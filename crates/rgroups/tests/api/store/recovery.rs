@@ -85,7 +85,7 @@ fn restore_replaces_data_only_on_request() {
         let restored = b.restore_store(&mut &bytes[..], true).await.unwrap();
         until(|| all_use(&[&a, &b, &c], restored.id)).await;
         assert_eq!(read(&c, 1).await, Some(1));
-        assert!(token(&a).await > guard.token() && guard.is_lost().is_some());
+        assert!(token(&a).await > guard.token() && guard.loss().is_some());
         assert_eq!([&a, &b, &c].map(|node| status(node).state_losses), [1; 3]);
     });
 }

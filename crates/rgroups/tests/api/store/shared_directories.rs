@@ -125,7 +125,7 @@ fn sole_voter_moves_between_workers() {
                 assert!(slowest < secs(2), "a write took {slowest:?}");
                 server.add_worker().await;
             }
-            assert_eq!(guard.is_lost(), None);
+            assert_eq!(guard.loss(), None);
         });
     }
 }
@@ -179,7 +179,7 @@ fn replicas_of_all_hosts_stop_together() {
                 sleep(LEASE * 2).await;
                 assert!(workers(&servers).all(|worker| has_voters(worker, 3)));
             }
-            assert_eq!(guard.is_lost(), None);
+            assert_eq!(guard.loss(), None);
         });
     }
 }

@@ -28,11 +28,11 @@ fn sudden_slow_round_trip_keeps_the_leader_and_the_locks() {
             net.set_latency(round_trip / 2, round_trip / 20);
             // The store is idle at first, because replicated writes would hide late heartbeats.
             sleep(secs(12)).await;
-            assert!(guards.iter().all(|guard| guard.is_lost().is_none()), "{round_trip:?}");
+            assert!(guards.iter().all(|guard| guard.loss().is_none()), "{round_trip:?}");
             write(&client, 1, 1).await;
             assert_eq!(read(&b, 1).await, Some(1));
             drop(client.lock("new").try_lock(secs(10)).await.unwrap());
-            assert!(guards.iter().all(|guard| guard.is_lost().is_none()), "{round_trip:?}");
+            assert!(guards.iter().all(|guard| guard.loss().is_none()), "{round_trip:?}");
             assert_eq!(term(&leader).await, first_term);
         });
     }

@@ -222,7 +222,7 @@ fn rollout_with_surge_fails_no_operation() {
             for load in loads {
                 assert!(load.finish().await < HANDOVER);
             }
-            assert_eq!((guard.is_lost(), status(&client).state_losses), (None, 0));
+            assert_eq!((guard.loss(), status(&client).state_losses), (None, 0));
         });
     }
 }

@@ -284,7 +284,7 @@ impl App {
                 return;
             }
             let from = self.net.elapsed();
-            if guard.is_lost().is_some() {
+            if guard.loss().is_some() {
                 continue;
             }
             let index = {
@@ -295,7 +295,7 @@ impl App {
             };
             host.spawn(self.clone().write_fenced(channel.clone(), guard.token()));
             for _ in 0..=self.below(8) {
-                if guard.is_lost().is_none() {
+                if guard.loss().is_none() {
                     self.shared().history.grants[index].until =
                         self.net.elapsed() + guard.valid_for();
                     tokio::select! {
@@ -635,7 +635,7 @@ impl Run {
                     self.flood_topic(self.victim(), LEASE);
                 }
                 sleep(LEASE + ms(500)).await;
-                if let Some(loss) = guard.is_lost() {
+                if let Some(loss) = guard.loss() {
                     self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
                 }
             }
