@@ -17,7 +17,7 @@ from ._asyncio.channel import Channel, join
 from ._asyncio.counter import Counter
 from ._asyncio.election import Campaign, Election
 from ._asyncio.lock import Lock, LockGuard
-from ._asyncio.map import HeldEntry, Map
+from ._asyncio.map import EntryGuard, Map
 from ._asyncio.stream import Stream
 from ._asyncio.subscription import Subscription
 from ._asyncio.topic import Topic
@@ -84,6 +84,7 @@ __all__ = [
     "DropOldest",
     "Election",
     "EncodeError",
+    "EntryGuard",
     "EntryRemoved",
     "EntrySet",
     "Error",
@@ -92,7 +93,6 @@ __all__ = [
     "GapError",
     "HandlerError",
     "Health",
-    "HeldEntry",
     "JoinError",
     "Leader",
     "Listing",

@@ -13,7 +13,7 @@ from ._blocking.channel import Channel, join
 from ._blocking.counter import Counter
 from ._blocking.election import Campaign, Election
 from ._blocking.lock import Lock, LockGuard
-from ._blocking.map import HeldEntry, Map
+from ._blocking.map import EntryGuard, Map
 from ._blocking.stream import Stream
 from ._blocking.subscription import Subscription
 from ._blocking.topic import Topic
@@ -79,6 +79,7 @@ __all__ = [
     "DropOldest",
     "Election",
     "EncodeError",
+    "EntryGuard",
     "EntryRemoved",
     "EntrySet",
     "Error",
@@ -87,7 +88,6 @@ __all__ = [
     "GapError",
     "HandlerError",
     "Health",
-    "HeldEntry",
     "JoinError",
     "Leader",
     "Listing",

@@ -76,7 +76,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<flag::Flag>()?;
     module.add_class::<guard::Guard>()?;
     module.add_class::<lock::Lock>()?;
-    module.add_class::<map::HeldEntry>()?;
+    module.add_class::<map::EntryGuard>()?;
     module.add_class::<map::Map>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<requests::Request>()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cbor2::Value;
 use pyo3::prelude::*;
-use rgroups::{Channel, EntryGuard, Listing, MapEvent};
+use rgroups::{Channel, Listing, MapEvent};
 
 use crate::failure::Failure;
 use crate::fork::Owned;
@@ -26,10 +26,10 @@ struct Handles {
 pub(crate) struct Map(Owned<Handles>);
 
 #[pyclass(frozen, module = "rgroups._native")]
-pub(crate) struct HeldEntry(Owned<Mutex<Option<EntryGuard>>>);
+pub(crate) struct EntryGuard(Owned<Mutex<Option<rgroups::EntryGuard>>>);
 
 #[pymethods]
-impl HeldEntry {
+impl EntryGuard {
     fn release(&self) {
         if let Ok(guard) = self.0.get() {
             *locked(guard) = None;
@@ -146,7 +146,7 @@ impl Map {
         let map = self.any()?;
         Ok(Operation::new(async move {
             let result = map.hold(key.0, value.0).await;
-            result.map(|guard| HeldEntry(Owned::new(Mutex::new(Some(guard)))))
+            result.map(|guard| EntryGuard(Owned::new(Mutex::new(Some(guard)))))
         }))
     }
 

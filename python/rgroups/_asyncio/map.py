@@ -17,20 +17,20 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class HeldEntry:
+class EntryGuard:
     """An entry that exists until it is released. Created by `Map.hold`.
 
     Leaving it as a context manager releases it, and so does the garbage collector.
     """
 
-    def __init__(self, native: _native.HeldEntry) -> None:
+    def __init__(self, native: _native.EntryGuard) -> None:
         self._native = native
 
     def release(self) -> None:
         """Removes the entry in the background, unless someone else has overwritten it."""
         self._native.release()
 
-    async def __aenter__(self) -> HeldEntry:
+    async def __aenter__(self) -> EntryGuard:
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
@@ -150,12 +150,12 @@ class Map(Generic[K, V]):
         return None
 
     @opening
-    async def hold(self, key: K, value: V) -> HeldEntry:
+    async def hold(self, key: K, value: V) -> EntryGuard:
         """Sets the value of `key` for as long as the result and this member live.
 
         The entry disappears while this member is cut off from the store, and is then written again.
         """
-        return HeldEntry(await wait(self._native.hold(self._key(key), self._value(value))))
+        return EntryGuard(await wait(self._native.hold(self._key(key), self._value(value))))
 
     async def size(self) -> int:
         """Returns the number of entries."""

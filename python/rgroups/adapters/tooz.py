@@ -178,7 +178,7 @@ class Driver(coordination.CoordinationDriverCachedRunWatchers):
         )
         self._guards: dict[Lock, blocking.LockGuard] = {}
         self._leader_locks: dict[bytes, Lock] = {}
-        self._entries: dict[bytes, blocking.HeldEntry] = {}
+        self._entries: dict[bytes, blocking.EntryGuard] = {}
         self._election_mutex = threading.RLock()
 
     def _start(self) -> None:
