@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Channel;
-use crate::MemberReport;
 use crate::driver::Service;
 use crate::driver::shared::Shared;
+use crate::types::diagnose::readable_debug;
+use crate::{Diagnose, MemberReport};
 
 /// The most bytes of all keys and values of a member, so that its report fits one message.
 const MAX_BYTES: usize = 16_000;
@@ -14,12 +15,24 @@ const MAX_BYTES: usize = 16_000;
 const OVERHEAD: usize = 6;
 
 /// The error of [`Channel::annotate`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the annotations of this member would have {bytes} bytes, and the limit is {MAX_BYTES}")]
 #[non_exhaustive]
 pub struct AnnotationsTooLarge {
     /// The size that all annotations would have, in bytes.
     pub bytes: usize,
+}
+
+readable_debug!(AnnotationsTooLarge);
+
+impl Diagnose for AnnotationsTooLarge {
+    fn code(&self) -> &'static str {
+        "RG0312"
+    }
+
+    fn hint(&self) -> Option<String> {
+        Some("shorten the annotation, or remove others".to_owned())
+    }
 }
 
 #[derive(Debug, Default)]

@@ -110,7 +110,15 @@ impl Diagnose for ShardError {
 
 impl fmt::Debug for ShardError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self} [{}]", self.code())?;
+        let variant = match self {
+            Self::Store { .. } => "Store",
+            Self::HostsUnknown { .. } => "HostsUnknown",
+            Self::CountMismatch { .. } => "CountMismatch",
+            Self::NoHost { .. } => "NoHost",
+            Self::Unavailable { .. } => "Unavailable",
+            Self::OwnershipLost { .. } => "OwnershipLost",
+        };
+        write!(f, "{self} [{}]\n  variant: ShardError::{variant}", self.code())?;
         self.hint().map_or(Ok(()), |hint| write!(f, "\n  hint: {hint}"))
     }
 }

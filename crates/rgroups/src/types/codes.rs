@@ -269,7 +269,7 @@ pub const ALL: &[Code] = &[
     code(
         "RG0312",
         None,
-        "a metadata entry has a reserved key or exceeds a size limit",
+        "a metadata entry has a reserved key, or it or an annotation exceeds a size limit",
         "shorten or rename the entry (see docs/guide/membership.md)",
     ),
     code(

@@ -68,7 +68,10 @@ fn did_you_mean(s: &Option<String>) -> String {
     s.as_ref().map(|s| format!(" (did you mean {s:?}?)")).unwrap_or_default()
 }
 
-readable_debug!(ConfigError);
+readable_debug!(
+    ConfigError:
+    UnknownProtocol, UnknownAttribute, BadValue, Stack, File, Unprotected, KeyFile
+);
 
 impl Diagnose for ConfigError {
     fn code(&self) -> &'static str {
@@ -186,7 +189,11 @@ pub enum ConnectError {
     Closed,
 }
 
-readable_debug!(ConnectError);
+readable_debug!(
+    ConnectError:
+    Config, NoAddress, Bind, System, ClusterName, Join, Store, StackMismatch, Metadata, Hook, State,
+    Closed
+);
 
 impl Diagnose for ConnectError {
     fn code(&self) -> &'static str {
@@ -351,7 +358,19 @@ pub enum SendError {
     },
 }
 
-readable_debug!(SendError);
+readable_debug!(
+    SendError:
+    Closed, NoQuorum, NotMember, InvalidReceivers, TooLarge, Unacknowledged, Encode, NoRsvp,
+    Dropped, NoService, TooManyRequests, SlowMember, Deadlock
+);
+
+impl SendError {
+    /// Returns whether the message may be delivered despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unacknowledged { .. })
+    }
+}
 
 impl Diagnose for SendError {
     fn code(&self) -> &'static str {
@@ -408,7 +427,7 @@ pub enum TrySendError {
     Other(#[from] SendError),
 }
 
-readable_debug!(TrySendError);
+readable_debug!(TrySendError: Full, Other);
 
 impl Diagnose for TrySendError {
     fn code(&self) -> &'static str {
@@ -471,7 +490,7 @@ pub enum CloseError {
     },
 }
 
-readable_debug!(CloseError);
+readable_debug!(CloseError: Unconfirmed, Abandoned, Failed, Undelivered, Unconsumed);
 
 impl Diagnose for CloseError {
     fn code(&self) -> &'static str {
@@ -512,7 +531,7 @@ pub enum ObserveError {
     Closed,
 }
 
-readable_debug!(ObserveError);
+readable_debug!(ObserveError: NoMembers, LookupFailed, Closed);
 
 impl Diagnose for ObserveError {
     fn code(&self) -> &'static str {

@@ -81,7 +81,7 @@ pub enum EvictError {
     Refused(crate::SendError),
 }
 
-readable_debug!(EvictError);
+readable_debug!(EvictError: NotMember, ReasonTooLong, Timeout, Refused);
 
 impl Diagnose for EvictError {
     fn code(&self) -> &'static str {

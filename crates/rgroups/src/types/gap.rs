@@ -61,7 +61,7 @@ pub enum Gap {
     CutOff,
 }
 
-readable_debug!(Gap);
+readable_debug!(Gap: Separated, MemberLost, Overflow, Dropped, MissingFromState, Decode, CutOff);
 
 impl Diagnose for Gap {
     fn code(&self) -> &'static str {

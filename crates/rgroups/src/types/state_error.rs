@@ -95,7 +95,10 @@ fn listed(tried: &[StateAttempt]) -> String {
     }
 }
 
-readable_debug!(StateError);
+readable_debug!(
+    StateError:
+    NoProvider, Timeout, NotMember, Busy, NotInStack, Overflow, ReaderStalled, Aborted, Closed
+);
 
 impl Diagnose for StateError {
     fn code(&self) -> &'static str {

@@ -99,27 +99,38 @@ fn errors_page_is_up_to_date() {
 }
 
 #[test]
+fn only_an_unacknowledged_message_may_have_been_sent() {
+    let unacknowledged = SendError::Unacknowledged { by: Vec::new() };
+    assert!(TopicError::from(unacknowledged).may_have_applied());
+    assert!(!TopicError::from(SendError::NoQuorum).may_have_applied());
+}
+
+#[test]
 fn errors_returned_from_main_show_their_message_code_and_hint() {
     #[track_caller]
-    fn check(error: impl Diagnose) {
+    fn check(error: impl Diagnose, variant: Option<&str>) {
         let hint = error.hint().expect("the error has a hint");
-        let expected = format!("{error} [{}]\n  hint: {hint}", error.code());
+        let variant = variant.map(|name| format!("\n  variant: {name}")).unwrap_or_default();
+        let expected = format!("{error} [{}]{variant}\n  hint: {hint}", error.code());
         let returned: Box<dyn std::error::Error> = error.into();
         assert_eq!(format!("{returned:?}"), expected);
     }
     let typo = Config::udp().set("UDP", "bind_prot", "1").expect_err("no such attribute");
-    check(typo.clone());
-    check(ConnectError::from(typo));
-    check(Keyring::from_file("missing.key").expect_err("no such file"));
-    check(SendError::NoRsvp);
-    check(SendError::Closed);
-    check(rgroups::StateError::Busy);
-    check(TopicError::from(SendError::NoRsvp));
-    check(CallError::<String>::from(RpcError::from(SendError::NoRsvp)));
-    check(CloseError::Abandoned { running: 1 });
-    check(Gap::Separated);
+    check(typo.clone(), Some("ConfigError::UnknownAttribute"));
+    check(ConnectError::from(typo), Some("ConnectError::Config"));
+    check(Keyring::from_file("missing.key").expect_err("no such file"), None);
+    check(SendError::NoRsvp, Some("SendError::NoRsvp"));
+    check(SendError::Closed, Some("SendError::Closed"));
+    check(rgroups::StateError::Busy, Some("StateError::Busy"));
+    check(rgroups::LockLoss::Expired, Some("LockLoss::Expired"));
+    check(TopicError::from(SendError::NoRsvp), Some("TopicError::Send"));
+    check(CallError::<String>::from(RpcError::from(SendError::NoRsvp)), Some("RpcError::Send"));
+    check(CloseError::Abandoned { running: 1 }, Some("CloseError::Abandoned"));
+    check(Gap::Separated, Some("Gap::Separated"));
     let channel = block_on(Channel::builder(Config::in_process()).join("codes")).expect("joins");
-    check(RpcError::Left(channel.address()));
-    check(block_on(channel.counter("c").get()).expect_err("no store"));
+    check(RpcError::Left(channel.address()), Some("RpcError::Left"));
+    check(channel.annotate("a", Some(&"x".repeat(20_000))).expect_err("too large"), None);
+    let no_store = block_on(channel.counter("c").get()).expect_err("no store");
+    check(no_store, Some("CoordinationErrorKind::NoStore"));
     assert_eq!(format!("{:?}", CallError::Handler(7)), "the RPC handler failed: 7 [RG0807]");
 }

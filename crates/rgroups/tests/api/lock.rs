@@ -110,6 +110,7 @@ fn lock_fails_after_close() {
     let guard = block_on(lock.lock()).expect("acquired");
     block_on(members[0].ch.clone().close()).expect("leaves");
     assert_eq!(guard.loss(), Some(LockLoss::Closed));
+    assert!(rgroups::LockGuard::is_lost(&guard));
     assert_eq!(failure(block_on(lock.lock())), Some(ErrorKind::Closed));
     assert_eq!(failure(block_on(lock.status(TIMEOUT))), Some(ErrorKind::Closed));
 }

@@ -1,11 +1,12 @@
 //! The error of locks, semaphores, elections, counters and maps.
 
+use std::fmt;
+
 use rgroups_store::{Failure, MAX_OPERATION_BYTES, MAX_REQUESTS, Rejection};
 
 use super::{LockLoss, StoreStatus};
-use crate::types::codes;
-use crate::types::diagnose::readable_debug;
 use crate::types::names::Named;
+use crate::types::{codes, diagnose};
 use crate::{Address, Availability, Diagnose};
 
 /// An error from a lock, semaphore, election, counter or map.
@@ -158,7 +159,14 @@ impl CoordinationError {
     }
 }
 
-readable_debug!(CoordinationError);
+impl fmt::Debug for CoordinationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The derived form of the kind starts with the name of its variant.
+        let kind = format!("{:?}", self.kind);
+        let name = kind.split([' ', '(']).next().unwrap_or_default();
+        diagnose::write(self, Some(&format!("CoordinationErrorKind::{name}")), f)
+    }
+}
 
 impl Diagnose for CoordinationError {
     fn code(&self) -> &'static str {

@@ -12,8 +12,10 @@ use rgroups_store::{self as store, Acquire, Execute, Hold, LockKind, LockName, O
 
 use super::service::StoreService;
 use super::{CoordinationError, CoordinationErrorKind};
+use crate::Diagnose;
 use crate::coop;
 use crate::driver::runtime::first;
+use crate::types::diagnose::readable_debug;
 use crate::watch::Watch;
 use crate::{Address, Channel};
 
@@ -96,7 +98,7 @@ pub struct LockHolder {
 }
 
 /// The reason why a lock was lost before it was released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockLoss {
     /// The lease was not renewed in time: this member was partitioned, paused or suspended.
@@ -108,6 +110,14 @@ pub enum LockLoss {
     /// The channel is closed.
     #[error("the channel is closed")]
     Closed,
+}
+
+readable_debug!(LockLoss: Expired, Revoked, Closed);
+
+impl Diagnose for LockLoss {
+    fn code(&self) -> &'static str {
+        "RG0915"
+    }
 }
 
 impl LockLoss {
@@ -294,6 +304,11 @@ impl LockGuard {
             Some(_) => Duration::ZERO,
             None => self.store.lease().since(self.lock.channel.shared().clock.now()),
         }
+    }
+
+    /// Returns whether the lock has been lost; see [`Self::loss`].
+    pub fn is_lost(&self) -> bool {
+        self.loss().is_some()
     }
 
     /// Returns the reason if the lock has been lost. A lost lock stays lost.

@@ -86,7 +86,15 @@ pub enum CounterError {
     },
 }
 
-readable_debug!(CounterError);
+readable_debug!(CounterError: NotInStack, Closed, Timeout, Refused, TooMany, NameTooLong);
+
+impl CounterError {
+    /// Returns whether the operation may have taken effect despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Closed | Self::Timeout { .. })
+    }
+}
 
 impl Diagnose for CounterError {
     fn code(&self) -> &'static str {

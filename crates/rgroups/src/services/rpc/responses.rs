@@ -253,7 +253,12 @@ pub enum RpcError {
     Rejected(Address),
 }
 
-readable_debug!(RpcError);
+readable_debug!(
+    RpcError:
+    Send, Closed, TooManyCalls, NoTargets, NotServed, WorkersBusy, Encode, Timeout, Left, NotMember,
+    OnlyValues, NoSuchMethod, Remote, Overloaded, ShuttingDown, Unreadable, CoveredByState,
+    MissingFromState, Decode, NotAwaited, Rejected
+);
 
 impl RpcError {
     /// Returns whether the request has taken effect at the target, or may have, in whole or in part.

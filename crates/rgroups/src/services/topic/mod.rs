@@ -140,7 +140,15 @@ pub enum TopicError {
     },
 }
 
-readable_debug!(TopicError);
+readable_debug!(TopicError: Send, JGroupsMember, Encode, Full, State);
+
+impl TopicError {
+    /// Returns whether the message may be delivered despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Send(error) if error.may_have_applied())
+    }
+}
 
 impl Diagnose for TopicError {
     fn code(&self) -> &'static str {

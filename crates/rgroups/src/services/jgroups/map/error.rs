@@ -57,7 +57,21 @@ fn listed(missing: &[(Address, RpcError)]) -> String {
     missing.iter().map(|(_, reason)| reason.to_string()).collect::<Vec<_>>().join("; ")
 }
 
-readable_debug!(MapError);
+readable_debug!(MapError: NoTotalOrder, Connect, State, Unusable, Call, Unconfirmed, Uncertain);
+
+impl MapError {
+    /// Returns whether the operation may have taken effect despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        match self {
+            Self::Call(error) => error.may_have_applied(),
+            Self::Unconfirmed { .. } | Self::Uncertain => true,
+            Self::NoTotalOrder | Self::Connect(_) | Self::State { .. } | Self::Unusable { .. } => {
+                false
+            }
+        }
+    }
+}
 
 impl Diagnose for MapError {
     fn code(&self) -> &'static str {
