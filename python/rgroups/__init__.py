@@ -17,7 +17,7 @@ from ._asyncio.channel import Channel, join
 from ._asyncio.counter import Counter
 from ._asyncio.election import Campaign, Election
 from ._asyncio.lock import Lock, LockGuard
-from ._asyncio.map import HeldEntry, Map
+from ._asyncio.map import EntryGuard, Map
 from ._asyncio.stream import Stream
 from ._asyncio.subscription import Subscription
 from ._asyncio.topic import Topic
@@ -67,6 +67,7 @@ from ._types import (
     Responses,
     Versioned,
     View,
+    WriteOutcome,
 )
 
 __all__ = [
@@ -83,6 +84,7 @@ __all__ = [
     "DropOldest",
     "Election",
     "EncodeError",
+    "EntryGuard",
     "EntryRemoved",
     "EntrySet",
     "Error",
@@ -91,7 +93,6 @@ __all__ = [
     "GapError",
     "HandlerError",
     "Health",
-    "HeldEntry",
     "JoinError",
     "Leader",
     "Listing",
@@ -123,6 +124,7 @@ __all__ = [
     "Versioned",
     "View",
     "WaitTimeoutError",
+    "WriteOutcome",
     "close_all",
     "join",
     "method",

@@ -112,7 +112,7 @@ impl Channel {
 
     fn topic(&self, name: &str, echo: bool) -> PyResult<Topic> {
         check_topic_name(name)?;
-        Ok(Topic::new(self.channel.get()?.topic(name).echo(echo)))
+        Ok(Topic::new(self.channel.get()?.topic(name).with_echo(echo)))
     }
 
     fn subscribe(
@@ -203,7 +203,7 @@ impl Channel {
 
     fn counter(&self, name: &str, initial: i64, timeout: f64) -> PyResult<Counter> {
         let counter = self.channel.get()?.counter(name).initially(initial);
-        Ok(Counter::new(counter.timeout(duration("timeout", timeout)?)))
+        Ok(Counter::new(counter.with_timeout(duration("timeout", timeout)?)))
     }
 
     fn map(&self, name: &str, timeout: f64) -> PyResult<Map> {

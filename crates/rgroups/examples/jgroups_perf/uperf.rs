@@ -59,7 +59,7 @@ pub(super) async fn run(builder: ChannelBuilder) -> Result<(), Error> {
             respond(ObjectValue::Null)
         })
         .serve_values(START, |caller, _| {
-            let test = test(caller.channel().clone(), caller.from);
+            let test = test(caller.channel().clone(), caller.source);
             tokio::spawn(async { test.await.inspect_err(|error| eprintln!("error: {error}")) });
             respond(ObjectValue::Null)
         })
@@ -84,7 +84,8 @@ fn value() -> ObjectValue {
 }
 
 async fn call(channel: &Channel, to: Address, call: ValueCall) -> Result<ObjectValue, Error> {
-    let mut responses = channel.call_values(to, call, CallOptions::default()).await?.all_ok()?;
+    let mut responses =
+        channel.call_values(to, call, CallOptions::default()).await?.require_all()?;
     Ok(responses.pop().ok_or("no response")?.1)
 }
 

@@ -253,7 +253,12 @@ pub enum RpcError {
     Rejected(Address),
 }
 
-readable_debug!(RpcError);
+readable_debug!(
+    RpcError:
+    Send, Closed, TooManyCalls, NoTargets, NotServed, WorkersBusy, Encode, Timeout, Left, NotMember,
+    OnlyValues, NoSuchMethod, Remote, Overloaded, ShuttingDown, Unreadable, CoveredByState,
+    MissingFromState, Decode, NotAwaited, Rejected
+);
 
 impl RpcError {
     /// Returns whether the request has taken effect at the target, or may have, in whole or in part.
@@ -261,7 +266,7 @@ impl RpcError {
     /// If this returns `false`, the handler has not started and never will, so the call can be repeated
     /// safely. Otherwise, repeat it only if the method is idempotent.
     #[must_use]
-    pub fn may_have_run(&self) -> bool {
+    pub fn may_have_applied(&self) -> bool {
         match self {
             Self::Send(error) => *error == SendError::Closed,
             Self::Timeout { sent, .. } => *sent,
@@ -395,7 +400,7 @@ impl<T, E> Responses<T, E> {
     ///
     /// # Errors
     /// Returns the first error if any target failed.
-    pub fn all_ok(self) -> Result<Vec<(Address, T)>, E> {
+    pub fn require_all(self) -> Result<Vec<(Address, T)>, E> {
         self.entries.into_iter().map(|(member, entry)| Ok((member, entry?))).collect()
     }
 

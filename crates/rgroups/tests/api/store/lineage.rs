@@ -30,8 +30,12 @@ fn has_conflict(channel: &Channel) -> bool {
 
 /// Requires that a read fails with an error that names `stores` and the remedy.
 async fn assert_conflict_error(channel: &Channel, stores: [StoreId; 2]) {
-    let error =
-        channel.map::<u32, u32>("m").timeout(secs(1)).get(&1).await.expect_err("the read fails");
+    let error = channel
+        .map::<u32, u32>("m")
+        .with_timeout(secs(1))
+        .get(&1)
+        .await
+        .expect_err("the read fails");
     assert_eq!((error.code(), error.may_have_applied()), ("RG0940", false), "{error}");
     for part in [&stores[0].to_string(), &stores[1].to_string(), "rgroups store resolve"] {
         assert!(error.to_string().contains(part), "{error}");
@@ -260,7 +264,7 @@ fn written_stores_stay_apart_until_a_command_names_one() {
         client.resolve_store_conflict(ids[1], ids[0]).await.unwrap();
         let all = [&a, &b, &c, &client, &later];
         until(|| all.iter().all(|node| uses(node, ids[1]) && !has_conflict(node))).await;
-        assert_eq!((read(&client, 1).await, guard.is_lost()), (Some(2), None));
+        assert_eq!((read(&client, 1).await, guard.loss()), (Some(2), None));
         assert_eq!((status(&client).state_losses, status(&later).state_losses), (1, 0));
         assert_refused(client.resolve_store_conflict(ids[0], ids[1]).await);
         assert_eq!(retired_value(&later, &a, Some(ids[0])).await, Some(1));
@@ -361,7 +365,7 @@ fn suspended_store_keeps_its_data_and_can_be_chosen() {
         let guard = drill.lock("l").lock().await.unwrap();
         let ids = [id(&origin), id(&drill)];
         meet(&net, &origin, &drill).await;
-        assert!(guard.is_lost().is_some());
+        assert!(guard.loss().is_some());
 
         origin.host.crash();
         drill.host.crash();

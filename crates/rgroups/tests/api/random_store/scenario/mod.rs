@@ -172,8 +172,8 @@ impl App {
 
     /// Returns whether the operation has succeeded.
     async fn operate(&self, channel: &Channel, object: u8, is_write: bool) -> bool {
-        let counter = channel.counter("counter").timeout(OPERATION_TIMEOUT);
-        let map = channel.map::<u8, i64>("map").timeout(OPERATION_TIMEOUT);
+        let counter = channel.counter("counter").with_timeout(OPERATION_TIMEOUT);
+        let map = channel.map::<u8, i64>("map").with_timeout(OPERATION_TIMEOUT);
         let began = self.net.elapsed();
         let expected = if object == MOVING_OBJECT { self.guess_moving() } else { 0 };
         // A write is recorded first, because its host may crash before it returns.
@@ -284,7 +284,7 @@ impl App {
                 return;
             }
             let from = self.net.elapsed();
-            if guard.is_lost().is_some() {
+            if guard.loss().is_some() {
                 continue;
             }
             let index = {
@@ -295,7 +295,7 @@ impl App {
             };
             host.spawn(self.clone().write_fenced(channel.clone(), guard.token()));
             for _ in 0..=self.below(8) {
-                if guard.is_lost().is_none() {
+                if guard.loss().is_none() {
                     self.shared().history.grants[index].until =
                         self.net.elapsed() + guard.valid_for();
                     tokio::select! {
@@ -635,7 +635,7 @@ impl Run {
                     self.flood_topic(self.victim(), LEASE);
                 }
                 sleep(LEASE + ms(500)).await;
-                if let Some(loss) = guard.is_lost() {
+                if let Some(loss) = guard.loss() {
                     self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
                 }
             }
