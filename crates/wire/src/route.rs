@@ -357,9 +357,6 @@ pub struct BlockedReader {
     pub waits_for: Vec<Uuid>,
     /// The route whose window or pause blocks the send; `None` if it lacks credit.
     pub waits_on: Option<Route>,
-    /// Whether its task is known to read and send concurrently. The send may then be unrelated, and the
-    /// reader merely slow.
-    pub is_multiplexed: bool,
 }
 
 impl RouteControl {

@@ -57,8 +57,8 @@ pub enum MembershipEvent {
     /// `Disconnect` follows once its messages have arrived.
     Closing,
     /// Down, from the admission layer, before `Disconnect`: accepted multicasts or messages of topics may never
-    /// arrive, so the leave must not count as graceful.
-    MessagesAbandoned,
+    /// arrive, so the leave must not count as graceful. Up, from GMS to ROUTES: another member leaves in that way.
+    MessagesAbandoned(alloc::boxed::Box<crate::wire::envelope::Abandoned>),
     /// Down, then up, from GMS: this view is installed. `Group::view` already shows it.
     View(ViewChange),
     /// Down, from GMS at the coordinator: this view is about to be multicast. Layers create their
@@ -259,8 +259,10 @@ pub enum AckEvent {
     LateSubscribe {
         /// The member, which may have published without this one meanwhile.
         peer: Uuid,
-        /// The hash of the topic, or `None` for a prefix or a join.
-        route: Option<u64>,
+        /// The hash of the topic or the prefix.
+        route: RouteHash,
+        /// Whether it is a prefix.
+        is_prefix: bool,
     },
     /// Down, from the admission layer, repeatedly before a leave: asks the given member (`None`:
     /// every member) to confirm the messages sent to it before the first such event.
@@ -377,6 +379,8 @@ pub enum FlowEvent {
 pub struct Addressed {
     /// The hash of the topic, unless a higher layer has made its frame unreadable.
     pub route: Option<RouteHash>,
+    /// The hashes of its prefixes.
+    pub prefixes: SmallVec<[RouteHash; 2]>,
     /// The id of the send, if the message is synchronous.
     pub id: Option<u64>,
     /// The addressees that want the topic.

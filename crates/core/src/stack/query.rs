@@ -14,10 +14,11 @@
 
 use crate::stack::app::Backlog;
 use crate::stack::queued::Filter;
-use crate::wire::envelope::LastOrdered;
+use crate::wire::envelope::{Abandoned, LastOrdered};
 use crate::wire::route::Route;
 use crate::wire::session::RouteHash;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -165,6 +166,8 @@ pub enum Query<'a> {
     AcceptedBytes(&'a Reply<u64>),
     /// What a direct route can send to one member, or else to its subscribers, without waiting (ROUTES).
     DirectCapacity(Route, Option<Uuid>, &'a Reply<DirectCapacity>),
+    /// A copy of all that limits the direct routes (ROUTES).
+    DirectRoom(&'a Reply<Box<dyn DirectRoom>>),
     /// The members that keep the waiting messages of such a route from being admitted (ROUTES).
     DirectBlockers(Route, Option<Uuid>, &'a Reply<DirectBlockers>),
     /// The members that are known to want a topic (ROUTES).
@@ -179,6 +182,11 @@ pub enum Query<'a> {
     /// The members that have not confirmed all that they were sent on the direct topic with this hash
     /// (RSVP).
     UnconfirmedAddressees(RouteHash, &'a Reply<Vec<Uuid>>),
+    /// The hashes of the prefixes of the direct topic with this hash, if RSVP remembers the topic.
+    TopicPrefixes(RouteHash, &'a Reply<Vec<RouteHash>>),
+    /// The direct topics whose messages a leave would give up now. The lists of the receivers lack the
+    /// prefixes (ROUTES).
+    AbandonedTopics(&'a Reply<Abandoned>),
     /// The cost in bytes of the direct messages that wait although their sends have completed (ROUTES).
     DirectBacklog(&'a Reply<u64>),
     /// The bytes of accepted direct messages whose arrival is not confirmed, and the members that delay
@@ -316,6 +324,25 @@ pub struct DirectCapacity {
     pub bytes: u64,
     /// The addressee with the least room, if there is any.
     pub limited_by: Option<Uuid>,
+    /// The most bytes that one of the route's windows has outstanding.
+    pub outstanding: u64,
+}
+
+impl DirectCapacity {
+    /// The capacity of a route that no member limits.
+    pub const UNLIMITED: Self = Self { bytes: u64::MAX, limited_by: None, outstanding: 0 };
+}
+
+/// The reply to [`Query::DirectRoom`]. It answers for any route without the stack, as of the query.
+pub trait DirectRoom: core::fmt::Debug + Send {
+    /// Answers like [`Query::DirectCapacity`].
+    fn capacity(&self, route: &Route, dest: Option<Uuid>) -> DirectCapacity;
+
+    /// Returns whether one message that costs `cost` bytes is admitted, even if it exceeds that capacity.
+    fn fits(&self, route: &Route, dest: Option<Uuid>, cost: u64) -> bool;
+
+    /// Returns the number of its entries, to which the cost of a copy is proportional.
+    fn entries(&self) -> usize;
 }
 
 /// The reply to [`Query::DirectBlockers`].

@@ -19,7 +19,14 @@ pub(crate) fn of_lost_multicasts() -> Message {
 }
 
 /// Reduces a message of `src` to its position, its route and its request for an acknowledgement.
+///
+/// A fragment has neither a route nor a request of its own. It stays intact, and the message that it is a part
+/// of becomes the tombstone.
 pub(crate) fn make(src: Uuid, m: &mut Message) {
+    m.is_tombstone = true;
+    if m.headers.fragment().is_some() && m.length() > 0 {
+        return;
+    }
     let is_multicast = m.is_multicast();
     // Only SEQUENCER can tell the author and the route of such a message.
     let is_wrapped = matches!(m.headers.get(ProtId::SEQUENCER),
@@ -41,7 +48,6 @@ pub(crate) fn make(src: Uuid, m: &mut Message) {
         }
     }
     m.headers = headers;
-    m.is_tombstone = true;
 }
 
 /// Returns a payload that has the route of `m` and no content.

@@ -50,7 +50,8 @@ impl Channel {
     ///   JGroups.
     ///
     /// A receive loop may send one reply per message, no larger than the message, without risking a
-    /// deadlock. Loops that send more can fail with [`SendError::Deadlock`].
+    /// deadlock. Loops that send more can wait for each other. Their members then log `RG0446`, and treat
+    /// them as [stuck](crate::ChannelBuilder::stuck_reader_timeout).
     ///
     /// Sending a received message forwards it with this member as the sender and without the RSVP
     /// flag.
@@ -168,7 +169,6 @@ impl Channel {
                 OpResult::Refused(reason) => return Err(refusal(reason)),
                 OpResult::Service(verdict) => match verdict.take() {
                     Some(Verdict::UseReserve) => effort = Effort::Reserve,
-                    Some(Verdict::Deadlock(cycle)) => return Err(SendError::Deadlock { cycle }),
                     Some(Verdict::SkipGate) | None => skips_gate = true,
                 },
             }

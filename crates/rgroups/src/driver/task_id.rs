@@ -55,12 +55,11 @@ impl TaskId {
 /// Runs `future` in place, but lets rgroups treat it as a task of its own.
 ///
 /// rgroups assumes that a task which has read a message and then waits in a send is replying to it.
-/// It uses that to resolve cycles among readers, and reports those that remain as
-/// [`SendError::Deadlock`](crate::SendError::Deadlock). The assumption is wrong if one task runs a
-/// reader and an unrelated sender concurrently, with `select!`, `join!` or an executor other than
-/// tokio. rgroups notices that once the task sends while the stream's `next` is pending, or polls the
-/// stream while a send waits. Wrapping either of the two in this function is certain, and takes effect
-/// from the start.
+/// It uses that to resolve cycles among readers, by accepting such sends into a bounded reserve. The
+/// assumption is wrong if one task runs a reader and an unrelated sender concurrently, with `select!`,
+/// `join!` or an executor other than tokio. That sender may then fill the reserve before it waits. rgroups
+/// notices the mistake once the task sends while the stream's `next` is pending, or polls the stream while
+/// a send waits. Wrapping either of the two in this function is certain, and takes effect from the start.
 ///
 /// Do not separate a reader from the replies that it awaits.
 ///

@@ -341,14 +341,6 @@ pub enum SendError {
         /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
     },
-    /// The sending task reads a stream whose unread messages hold the credit that the send needs,
-    /// directly or through other members, and the reply reserve is used up. This takes receive loops
-    /// that send more than they read. No part of the message was sent.
-    #[error("message was not sent because of a deadlock: {cycle}")]
-    Deadlock {
-        /// The readers that wait for each other, with their routes and members.
-        cycle: String,
-    },
 }
 
 readable_debug!(SendError);
@@ -367,7 +359,6 @@ impl Diagnose for SendError {
             SendError::Dropped | SendError::NoService(_) => "RG0436",
             SendError::TooManyRequests { .. } => "RG0801",
             SendError::SlowMember { .. } => "RG0417",
-            SendError::Deadlock { .. } => "RG0446",
         }
     }
 

@@ -15,8 +15,8 @@ pub enum Gap {
     /// This member was excluded, or has merged with members from which it was separated.
     #[error("messages may be missing: this member was separated from others")]
     Separated,
-    /// A member was removed without a graceful leave, or the others could not agree on its last
-    /// messages. It may still be publishing.
+    /// A member was removed without a graceful leave, it gave up on messages for this subscription when it
+    /// left, or the others could not agree on its last messages. It may still be publishing.
     ///
     /// A member that is still in the view causes this gap if it was silent during a
     /// [subscribe](crate::topic::Topic::subscribe), or if its direct messages were lost in transit.

@@ -21,7 +21,7 @@ const CREDITS: usize = 100_000;
 const MESSAGES: usize = 250;
 /// The size of their padding, in bytes.
 const SIZE: usize = 8_000;
-/// How long a cycle must last before a send fails with `Deadlock`.
+/// How long a cycle must last before it is logged.
 const CONFIRM_AFTER: Duration = secs(3);
 
 /// A number and padding.
@@ -33,16 +33,17 @@ struct Plan {
     /// The probability that a publisher pauses after a message.
     pause_probability: f64,
     polls_publisher_first: bool,
+    /// Whether a publisher starts while its reader pauses. The task is then indistinguishable from a
+    /// handler that replies (docs/internals/flow-control.md).
+    starts_in_pause: bool,
 }
 
 /// Publishes all messages, and returns the longest time for which one has waited.
-async fn publish(topic: Topic<Value>, pause_probability: f64, mut rng: Rng) -> Duration {
+async fn publish(topic: Topic<Value>, plan: Plan, mut rng: Rng) -> Duration {
     let patience = if rng.chance(0.25) { secs(5) } else { secs(3_600) };
     let mut longest_wait = Duration::ZERO;
-    // The first message is sent while the reader waits. Without any such message, the task is
-    // indistinguishable from a handler that replies (docs/internals/flow-control.md).
-    sleep(ms(1)).await;
-    for number in 0..MESSAGES {
+    sleep(if plan.starts_in_pause { secs(1) } else { ms(1) }).await;
+    for number in usize::from(plan.starts_in_pause)..MESSAGES {
         let began = Instant::now();
         let value = (number, "x".repeat(SIZE));
         loop {
@@ -52,7 +53,7 @@ async fn publish(topic: Topic<Value>, pause_probability: f64, mut rng: Rng) -> D
             }
         }
         longest_wait = longest_wait.max(began.elapsed());
-        if rng.chance(pause_probability) {
+        if rng.chance(plan.pause_probability) {
             sleep(rng.duration(ms(1), ms(40))).await;
         }
     }
@@ -88,7 +89,7 @@ fn spawn_task(
 ) -> tokio::task::JoinHandle<Duration> {
     let topic = channel.topic::<Value>("t").echo(false);
     let reading = read(subscription, size(channel) - 1, Rng::new(rng.next_u64()));
-    let publishing = publish(topic, plan.pause_probability, Rng::new(rng.next_u64()));
+    let publishing = publish(topic, plan, Rng::new(rng.next_u64()));
     let mut first = reading.map(|()| Duration::ZERO).boxed();
     let mut second = publishing.boxed();
     if plan.polls_publisher_first {
@@ -124,9 +125,16 @@ async fn run(net: TestNet, seed: u64) -> Duration {
     let plan = Plan {
         pause_probability: [0.0, 0.1, 1.0, 1.0][rng.below(4) as usize],
         polls_publisher_first: rng.chance(0.7),
+        starts_in_pause: rng.chance(0.4),
     };
     println!("{count} members, {plan:?}");
     let subscriptions = join_all(members.iter().map(|member| member.topic("t").subscribe())).await;
+    if plan.starts_in_pause {
+        for member in &members {
+            let first = (0, String::new());
+            member.topic::<Value>("t").echo(false).publish(&first).await.expect("published");
+        }
+    }
     let readers = members.iter().zip(subscriptions);
     let tasks = join_all(readers.map(|(member, items)| spawn_task(member, items, plan, &mut rng)));
     let waits = timeout(secs(3_600), tasks).await.expect("all messages arrive");
@@ -135,7 +143,7 @@ async fn run(net: TestNet, seed: u64) -> Duration {
 }
 
 #[test]
-fn slow_reader_beside_a_publisher_causes_no_deadlock_error() {
+fn slow_reader_beside_a_publisher_causes_no_error() {
     let first = setting("RGROUPS_SEED", 1);
     let seeds = setting("RGROUPS_SEEDS", 8);
     let mut long_waits = 0;

@@ -8,7 +8,7 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, ResponseKind, RpcRecord};
 use bytes::Bytes;
 use rgroups_core::services::rpc::{
-    Call, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Serve, Status, Wait,
+    Call, CallAnswer, Failure, Invocation, Queueing, Reply, Requested, Respond, Serve, Status, Wait,
 };
 use rgroups_core::wire::Flags;
 use rgroups_core::{Duration, OpId, OpResult, ServiceRequest, Time, Uuid};
@@ -147,6 +147,11 @@ const NESTED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a hanging handler runs if its request has no deadline.
 const ONE_WAY_HANG: Duration = Duration::from_secs(2);
 
+/// Returns the limit on the queueing of the RPC `op`. The stack only carries it to the application.
+fn queueing_of(op: OpId) -> Queueing {
+    [Queueing::Unlimited, Queueing::Brief, Queueing::None][(op.0 % 3) as usize]
+}
+
 impl Cluster {
     /// Issues an RPC from `name` to the running nodes in `to`, or to all members. Returns `None` if
     /// `name` is not running. The result is recorded as [`EventKind::RpcEnded`].
@@ -203,7 +208,7 @@ impl Cluster {
             only_unicasts: false,
             began: None,
             is_refused_in_drain: false,
-            queueing: Default::default(),
+            queueing: queueing_of(op),
         };
         if let Some(process) = self.member_of(incarnation).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command.command(op, Some(within)));
@@ -245,6 +250,11 @@ impl Cluster {
     pub(super) fn requested(&mut self, incarnation: Incarnation, local: Time, request: &Requested) {
         let Invocation::Bytes { args, .. } = &request.invocation else { return };
         let Some((op, behaviour)) = RpcBehaviour::read(args) else { return };
+        // A request in the JGroups format, or without a deadline, has no such limit.
+        assert!(
+            [queueing_of(op), Queueing::Unlimited].contains(&request.queueing),
+            "the queueing of {op:?} has changed in transit"
+        );
         self.record(Some(incarnation), EventKind::RpcExecuted(op, request.from));
         let Some(member) = self.member_of(incarnation) else { return };
         let behaviour =

@@ -203,6 +203,14 @@ impl Cluster {
         self.wake(incarnation, Duration::ZERO);
     }
 
+    /// Makes the node's leave give up on its accepted messages after `time` from now.
+    pub fn linger(&mut self, name: &str, time: Duration) {
+        let now = self.now;
+        if let Some(local) = self.member_mut(name).map(|member| member.drift.local(now)) {
+            self.command(name, Command::LingerUntil(local + time));
+        }
+    }
+
     /// Kills the process; its kernel closes its connections.
     pub fn crash(&mut self, name: &str) {
         self.kill_process(name, Exit::Killed);

@@ -6,9 +6,10 @@ use crate::connections::Incarnation;
 use crate::history::{EventKind, Publication, TopicEvent};
 use bytes::Bytes;
 use rgroups_core::protocols::gms::Departing;
-use rgroups_core::protocols::routes::MessagesMissed;
+use rgroups_core::protocols::routes::{MessagesMissed, RoutesAbandoned, Servers, hash_of};
 use rgroups_core::types::route::frame_of;
 use rgroups_core::types::send::SendRequest;
+use rgroups_core::wire::envelope::{ALL_PREFIXES, ALL_ROUTES};
 use rgroups_core::wire::route::{Route, RouteFrame, RouteKind};
 use rgroups_core::wire::{Body, Hints, Message};
 use rgroups_core::{AppEvent, Command, MessageList, OpId, OpResult, Pool, RouteEvent};
@@ -79,6 +80,15 @@ impl Cluster {
         }
     }
 
+    /// Makes the named member follow the members that want `topic`. ROUTES treats a method in the same way.
+    pub fn watch(&mut self, name: &str, topic: u8) {
+        let Some(incarnation) = self.incarnation(name) else { return };
+        if self.subscriptions(incarnation).is_some() {
+            self.record_topic_event(incarnation, TopicEvent::ServersListed { topic });
+            self.command(name, Command::Route(RouteEvent::WatchServers(route(topic))));
+        }
+    }
+
     /// Publishes `count` messages of `size` bytes. Only the last is an operation, so the others form a run.
     pub fn publish(&mut self, name: &str, topic: u8, size: usize, count: usize) {
         let Some(incarnation) = self.incarnation(name) else { return };
@@ -95,6 +105,26 @@ impl Cluster {
 
     fn record_topic_event(&mut self, incarnation: Incarnation, event: TopicEvent) {
         self.record(Some(incarnation), EventKind::Topic(event));
+    }
+
+    /// Records the gaps that the driver derives from an incomplete close.
+    fn record_abandoned(&mut self, incarnation: Incarnation, abandoned: &RoutesAbandoned) {
+        let RoutesAbandoned { from, ref routes } = *abandoned;
+        if self.topic_operations == 0 {
+            return;
+        }
+        if routes.contains(&ALL_ROUTES) {
+            self.record_topic_event(incarnation, TopicEvent::Abandoned { from, topic: None });
+        }
+        for topic in self.subscriptions(incarnation).cloned().unwrap_or_default() {
+            if routes.contains(&hash_of(route(topic).key()))
+                || topic == TopicEvent::ALL_TOPICS && routes.contains(&ALL_PREFIXES)
+            {
+                let topic = Some(topic);
+                self.record_topic_event(incarnation, TopicEvent::Abandoned { from, topic });
+            }
+        }
+        self.record_topic_event(incarnation, TopicEvent::GracefulLeave(from));
     }
 
     /// Records `event` and returns true if it concerns only topics.
@@ -125,6 +155,19 @@ impl Cluster {
                     && self.topic_operations > 0
                 {
                     self.record_topic_event(incarnation, TopicEvent::GracefulLeave(member));
+                }
+                if let Some(Servers { method, members }) = notice.body.get()
+                    && let Some(topic) = topic_of(method)
+                {
+                    self.record_topic_event(incarnation, TopicEvent::ServersListed { topic });
+                    for &member in members {
+                        self.record_topic_event(incarnation, TopicEvent::Server { topic, member });
+                    }
+                    return true;
+                }
+                if let Some(abandoned) = notice.body.get() {
+                    self.record_abandoned(incarnation, abandoned);
+                    return true;
                 }
                 let Some(MessagesMissed { from, route, .. }) = notice.body.get() else {
                     return false;

@@ -42,7 +42,21 @@ pub enum TopicEvent {
         from: Uuid,
         topic: Option<u8>,
     },
-    /// The member has learned that this publisher leaves gracefully, so its removal causes no gap.
+    /// The application was given a new list of the members that want this route. `Server` events follow.
+    ServersListed {
+        topic: u8,
+    },
+    Server {
+        topic: u8,
+        member: Uuid,
+    },
+    /// Like `Gap`, for messages that the publisher gave up on when it left.
+    Abandoned {
+        from: Uuid,
+        topic: Option<u8>,
+    },
+    /// The member has learned that this publisher leaves gracefully, or what it has given up on. Its removal
+    /// causes no further gap.
     GracefulLeave(Uuid),
 }
 

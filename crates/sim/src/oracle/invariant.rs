@@ -236,8 +236,10 @@ invariants! {
     TopicOrder = "topic-order",
     /// A publish that starts after a subscribe has returned is delivered, or the subscription gets a gap.
     TopicDelivery = "topic-delivery",
-    /// There is no gap without a fault or a merge.
+    /// There is no gap without a fault or a merge, and none from an incomplete close without a missing message.
     TopicGap = "topic-gap",
+    /// At rest, a member that watches a route knows exactly the members that want it.
+    WatchedServers = "watched-servers",
 
     // Transport and discovery
     /// Each pair of members has one connection.

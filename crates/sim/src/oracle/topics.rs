@@ -6,7 +6,7 @@ use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase, Publication, TopicEvent};
 use rgroups_core::{Time, Uuid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A subscription whose subscribe has returned. The numbers are history indices.
 struct Subscription {
@@ -31,6 +31,10 @@ struct Index {
     delivered: BTreeMap<(Incarnation, Uuid, u8, u64), usize>,
     /// Each gap with its history index, member, publisher and topic.
     gaps: Vec<(usize, Incarnation, Uuid, Option<u8>)>,
+    /// The gaps that an incomplete close has caused, likewise.
+    abandoned: Vec<(usize, Incarnation, Uuid, Option<u8>)>,
+    /// The publisher and the topic of each message whose publish has started, by its number.
+    started: BTreeMap<u64, (Uuid, u8)>,
 }
 
 impl Index {
@@ -38,7 +42,6 @@ impl Index {
     fn of(h: &History, found: &mut Vec<Violation>) -> Self {
         let mut index = Self::default();
         let mut subscribing = BTreeMap::new();
-        let mut started = BTreeMap::new();
         let mut unaccepted = BTreeMap::<Incarnation, Vec<Published>>::new();
         for (at, entry) in h.entries.iter().enumerate() {
             let (Some(member), EventKind::Topic(event)) = (entry.incarnation, &entry.event) else {
@@ -63,23 +66,28 @@ impl Index {
                     }
                 }
                 TopicEvent::PublishStarted(publication) => {
-                    started.insert(publication.number, (h.id(member), publication.topic));
+                    index.started.insert(publication.number, (h.id(member), publication.topic));
                     let published = Published { publisher: member, publication, started: at };
                     unaccepted.entry(member).or_default().push(published);
                 }
                 TopicEvent::PublishEnded { number, is_success } => {
                     // The result also applies to the run that precedes the message.
-                    let Some(&(_, topic)) = started.get(&number) else { continue };
+                    let Some(&(_, topic)) = index.started.get(&number) else { continue };
                     let messages = unaccepted.entry(member).or_default().extract_if(.., |m| {
                         m.publication.topic == topic && m.publication.number <= number
                     });
                     index.published.extend(messages.filter(|_| is_success));
                 }
                 TopicEvent::Gap { from, topic } => index.gaps.push((at, member, from, topic)),
-                TopicEvent::GracefulLeave(_) => {}
+                TopicEvent::Abandoned { from, topic } => {
+                    index.abandoned.push((at, member, from, topic));
+                }
+                TopicEvent::GracefulLeave(_)
+                | TopicEvent::ServersListed { .. }
+                | TopicEvent::Server { .. } => {}
                 TopicEvent::Delivered { from, publication } => {
-                    let sent =
-                        publication.filter(|m| started.get(&m.number) == Some(&(from, m.topic)));
+                    let sent = publication
+                        .filter(|m| index.started.get(&m.number) == Some(&(from, m.topic)));
                     let error = match sent {
                         Some(publication) => index.deliver(member, from, publication, at),
                         None => Some("a message that was not published".to_owned()),
@@ -127,6 +135,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if !index.gaps.is_empty() {
         found.extend(gaps_follow_faults(h, c, &index));
     }
+    found.extend(abandoned_topics_are_incomplete(h, &index));
+    found.extend(watchers_know_the_servers(h));
     found
 }
 
@@ -149,7 +159,7 @@ fn is_delivered(
         return None;
     }
     let has_message = next.is_some_and(|((.., first), _)| *first == number);
-    let has_gap = index.gaps.iter().any(|(at, to, publisher, of)| {
+    let has_gap = index.gaps.iter().chain(&index.abandoned).any(|(at, to, publisher, of)| {
         *at > message.started
             && (*to, *publisher) == (member, from)
             && of.is_none_or(|t| t == subscription.topic)
@@ -173,7 +183,7 @@ fn exemption(h: &History, member: Incarnation, message: &Published) -> Option<Ex
         return (leaves && was_separated(h, member, message))
             .then_some(Exemption::SeparatedMembers);
     };
-    // A close names only the members that block it. Any subscriber may lack the messages that they hold up.
+    // A subscriber that has not learned what an incomplete close gave up on takes it for a crash.
     let is_incomplete =
         h.entries_of(publisher).any(|(_, entry)| matches!(entry.event, EventKind::Undelivered(_)));
     let seems_graceful = h.entries_of(member).any(|(_, entry)| {
@@ -210,6 +220,66 @@ fn gaps_follow_faults(h: &History, c: &Conditions, index: &Index) -> Vec<Violati
             let text =
                 format!("{} got a gap for {} without a fault", h.name(member), h.name_of(from));
             found.push(Violation::new(Invariant::TopicGap, text));
+        }
+    }
+    found
+}
+
+/// [`Invariant::TopicGap`]: an incomplete close causes a gap only on the topics that lack a message.
+fn abandoned_topics_are_incomplete(h: &History, index: &Index) -> Vec<Violation> {
+    let mut found = Vec::new();
+    for &(at, member, from, topic) in &index.abandoned {
+        // The two ends of a session that a merge has replaced cannot compare their frames.
+        let has_merged = h.all_incarnations().any(|other| {
+            h.views_of(other).iter().any(|(index, view)| *index < at && view.is_merge())
+        });
+        let lacks_message = index.started.iter().any(|(&number, &(publisher, of))| {
+            publisher == from
+                && topic.is_none_or(|topic| [of, TopicEvent::ALL_TOPICS].contains(&topic))
+                && !index.delivered.contains_key(&(member, from, of, number))
+        });
+        if tally::violates(Invariant::TopicGap, lacks_message || has_merged, None) {
+            let (to, of) = (h.name(member), h.name_of(from));
+            let text = format!("{to} got a gap on {topic:?}, but has all messages of {of}");
+            found.push(Violation::new(Invariant::TopicGap, text));
+        }
+    }
+    found
+}
+
+/// [`Invariant::WatchedServers`]
+fn watchers_know_the_servers(h: &History) -> Vec<Violation> {
+    let Some(at_rest) = h.phase(Phase::AtRest) else { return Vec::new() };
+    let mut wanted = BTreeSet::new();
+    let mut known = BTreeMap::<(Incarnation, u8), BTreeSet<Uuid>>::new();
+    for entry in &h.entries[..at_rest] {
+        let (Some(of), EventKind::Topic(event)) = (entry.incarnation, &entry.event) else {
+            continue;
+        };
+        match *event {
+            TopicEvent::SubscribeStarted { topic, .. } => drop(wanted.insert((h.id(of), topic))),
+            TopicEvent::Unsubscribed { topic } => drop(wanted.remove(&(h.id(of), topic))),
+            TopicEvent::ServersListed { topic } => known.entry((of, topic)).or_default().clear(),
+            TopicEvent::Server { topic, member } => {
+                known.entry((of, topic)).or_default().insert(member);
+            }
+            _ => {}
+        }
+    }
+    let mut found = Vec::new();
+    for ((watcher, topic), servers) in known {
+        let views = h.views_of(watcher);
+        let Some((_, view)) = views.iter().rfind(|(at, _)| *at < at_rest) else { continue };
+        if h.departure_of(watcher).is_some_and(|at| at < at_rest) {
+            continue;
+        }
+        let wants =
+            |m: &Uuid| [topic, TopicEvent::ALL_TOPICS].iter().any(|t| wanted.contains(&(*m, *t)));
+        let expected: BTreeSet<Uuid> = view.members.iter().copied().filter(wants).collect();
+        if tally::violates(Invariant::WatchedServers, servers == expected, None) {
+            let name = h.name(watcher);
+            let text = format!("{name} lists {servers:?} for topic {topic}, not {expected:?}");
+            found.push(Violation::new(Invariant::WatchedServers, text));
         }
     }
     found
@@ -258,6 +328,29 @@ mod tests {
             assert_eq!(violated(true, events), [Invariant::TopicDelivery], "{events:?}");
         }
         assert_eq!(violated(false, &[gap(A, TOPIC)]), [Invariant::TopicGap]);
+    }
+
+    #[test]
+    fn gap_of_an_incomplete_close_needs_a_missing_message() {
+        let gap = |topic| TopicEvent::Abandoned { from: id(A), topic: Some(topic) };
+        assert_eq!(violated(true, &[delivery(1), gap(TOPIC)]), []);
+        assert_eq!(violated(true, &[delivery(1), delivery(2), gap(TOPIC)]), [Invariant::TopicGap]);
+        assert_eq!(violated(true, &[gap(TOPIC), gap(TOPIC + 1)]), [Invariant::TopicGap]);
+    }
+
+    #[test]
+    fn watcher_must_list_exactly_the_subscribers() {
+        let listed = |members: &[Incarnation]| {
+            let mut events =
+                vec![delivery(1), delivery(2), TopicEvent::ServersListed { topic: TOPIC }];
+            events.extend(
+                members.iter().map(|m| TopicEvent::Server { topic: TOPIC, member: id(*m) }),
+            );
+            violated(false, &events)
+        };
+        assert_eq!(listed(&[B]), []);
+        assert_eq!(listed(&[]), [Invariant::WatchedServers]);
+        assert_eq!(listed(&[B, C]), [Invariant::WatchedServers]);
     }
 
     #[test]

@@ -431,6 +431,7 @@ impl Run {
         match action {
             Action::Start(name) => c.start(name),
             Action::Leave(name) => c.leave(name),
+            Action::Linger(name, time) => c.linger(name, *time),
             Action::Crash(name) => c.crash(name),
             Action::PowerOff(name) => c.power_off(name),
             Action::Restart(name) => c.restart(name),
@@ -470,6 +471,7 @@ impl Run {
             Action::FetchState(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
             Action::Subscribe(name, topic) => c.subscribe(name, *topic),
             Action::Unsubscribe(name, topic) => c.unsubscribe(name, *topic),
+            Action::Watch(name, topic) => c.watch(name, *topic),
             Action::Publish(name, topic, size, count) => c.publish(name, *topic, *size, *count),
             Action::Flush(name, timeout) => drop(c.flush(name, *timeout)),
             Action::SetFailing(name, failing) => c.failing(name, *failing),

@@ -1,5 +1,6 @@
 //! The contents of an envelope.
 
+use super::abandoned::Abandoned;
 use super::repair::{Commit, Report};
 use super::rsvp::{AckList, AckProbe, AckRequest, AckResult, FlushStep, LastOrdered};
 use crate::Uuid;
@@ -209,8 +210,8 @@ pub enum Extension {
     Acks(Box<AckList>),
     /// The header of a frame of ROUTES.
     Session(Box<SessionFrame>),
-    /// On a LEAVE_REQ: the sender has given up on messages that its subscribers may lack.
-    MessagesAbandoned,
+    /// On a LEAVE_REQ, and on the view that carries it out: these members have given up on messages.
+    MessagesAbandoned(Vec<Abandoned>),
     /// To an excluded member: the other end of its failed link is still in the group.
     StillMember {
         /// The other end.

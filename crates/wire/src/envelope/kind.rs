@@ -89,7 +89,7 @@ impl Extension {
             Self::Quarantined(_) => control("Quarantined", ProtId::VERIFY_SUSPECT2),
             Self::Acks(_) => control("Acks", ProtId::RSVP),
             Self::Session(_) => control("Session", ProtId::FORK),
-            Self::MessagesAbandoned => annotation("MessagesAbandoned", ProtId::GMS),
+            Self::MessagesAbandoned(_) => annotation("MessagesAbandoned", ProtId::GMS),
             Self::StillMember { .. } => control("StillMember", ProtId::VERIFY_SUSPECT2),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }

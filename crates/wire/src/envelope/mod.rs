@@ -14,12 +14,14 @@
 //! | … | the variant's fields, in the [postcard] format |
 //! | 2 | `01 00` |
 
+mod abandoned;
 mod extension;
 mod kind;
 pub mod ranges;
 pub mod repair;
 mod rsvp;
 
+pub use abandoned::{ALL_PREFIXES, ALL_ROUTES, Abandoned, UnconfirmedRoutes};
 pub use extension::{Extension, StateContents, ViewRef};
 pub use kind::{Kind, Role};
 pub use rsvp::{

@@ -84,8 +84,17 @@ pub enum AckEntry {
     /// A subscribe of the receiver returned before the sender knew of it, so the receiver may lack messages
     /// that the sender has not addressed to it.
     LateSubscribe {
-        /// The hash of the topic, or `None` for any direct topic.
-        route: Option<u64>,
+        /// The hash of the topic or the prefix.
+        route: u64,
+        /// Whether it is a prefix.
+        is_prefix: bool,
+    },
+    /// Answers a [`LateSubscribe`](Self::LateSubscribe).
+    LateSubscribeChecked {
+        /// The hash of the topic or the prefix.
+        route: u64,
+        /// Whether the publisher has sent one of its messages to other members only, or to none.
+        has_missed: bool,
     },
 }
 

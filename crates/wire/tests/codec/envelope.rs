@@ -3,11 +3,11 @@
 use crate::common::unhex;
 use rgroups_wire::envelope::repair::{Commit, DeliverySet, Report, SenderState, WindowSummary};
 use rgroups_wire::envelope::{
-    AckEntry, AckList, AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep, LastOrdered,
-    StateContents, StreamSeqnos, SyncLevel, VERSION, ViewRef,
+    Abandoned, AckEntry, AckList, AckProbe, AckRequest, AckResult, ConsumptionStatus, FlushStep,
+    LastOrdered, StateContents, StreamSeqnos, SyncLevel, UnconfirmedRoutes, VERSION, ViewRef,
 };
 use rgroups_wire::header::EncryptHeader;
-use rgroups_wire::session::FrameKind;
+use rgroups_wire::session::{FrameKind, SessionId};
 use rgroups_wire::{Body, Decode, Encode, Extension, Message, Uuid, fuzzing};
 
 const MEMBER: Uuid = Uuid::new(1, 2);
@@ -27,8 +27,17 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         AckEntry::Failure { route: 258, multicast: true, id: Some(301) },
         AckEntry::Failure { route: 0, multicast: false, id: None },
         AckEntry::Loss { multicast: true },
-        AckEntry::LateSubscribe { route: Some(258) },
+        AckEntry::LateSubscribe { route: 258, is_prefix: true },
+        AckEntry::LateSubscribeChecked { route: 258, has_missed: false },
     ];
+    let session = SessionId { view: 7, resets: 1 };
+    let abandoned = Abandoned {
+        member: MEMBER,
+        unsent: vec![258],
+        last_multicast: 9,
+        multicast_routes: vec![5],
+        receivers: vec![UnconfirmedRoutes { member: MEMBER, session, routes: vec![(6, 300)] }],
+    };
     vec![
         (Extension::LeaderRequest { round: 5, election: "db".into() }, "00 05 02 6462"),
         (
@@ -100,10 +109,13 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (Extension::Quarantined(MEMBER), "2f M"),
         (
             Extension::Acks(Box::new(AckList { reunited_in: 7, entries })),
-            "30 07 05 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01 03 01 8202",
+            "30 07 06 00 05 ac02 00 01 8202 01 01 ad02 01 00 00 00 02 01 03 8202 01 04 8202 00",
         ),
         (super::session::extension(FrameKind::Ping), "31 07 01 ac02 06"),
-        (Extension::MessagesAbandoned, "32"),
+        (
+            Extension::MessagesAbandoned(vec![abandoned]),
+            "32 01 M 01 8202 12 01 05 01 M 07 01 01 06 ac02",
+        ),
         (Extension::StillMember { member: MEMBER, view: 9 }, "33 M 09"),
     ]
 }

@@ -22,7 +22,6 @@ fn vectors() -> Vec<(Bytes, &'static str)> {
         senders: Vec::new(),
         waits_for: vec![Uuid::new(0, 0)],
         waits_on: Some(Route::fork("s", "c")),
-        is_multiplexed: true,
     };
     let status = WaitStatus { readers: vec![reader], starved: vec![], paused: vec![RAW.clone()] };
     vec![
@@ -33,7 +32,7 @@ fn vectors() -> Vec<(Bytes, &'static str)> {
         (
             RouteControl::Status(status).to_frame(),
             "f5524701 00 0400 02 01 020000 00 01 00000000000000000000000000000000 \
-             01 050301732f63 01 00 01 020000",
+             01 050301732f63 00 01 020000",
         ),
     ]
 }

@@ -100,8 +100,8 @@ impl Admission {
         // A deadline that has passed already still allows for one round trip.
         if cx.now >= deadline.max(wait.began + MIN_LINGER) {
             cx.notify_app(AppEvent::Undelivered { by: wait.outstanding.by });
-            if self.may_abandon_publications(cx) {
-                cx.raise(Dir::Down, MembershipEvent::MessagesAbandoned);
+            if let Some(abandoned) = self.abandoned(cx) {
+                cx.raise(Dir::Down, MembershipEvent::MessagesAbandoned(abandoned.into()));
             }
             return self.leave(cx);
         }
@@ -119,19 +119,6 @@ impl Admission {
         let interval = stalled.min(deadline.since(cx.now));
         cx.arm(LINGER, cx.now + interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
         self.state = State::Lingering(wait);
-    }
-
-    /// Returns whether leaving now can lose messages of topics unnoticed. The survivors repair or report the
-    /// multicasts that were sent.
-    fn may_abandon_publications(&self, cx: &Cx<'_>) -> bool {
-        let is_admitted = cx.ask_below(|reply| Query::DirectPosition(u64::MAX, reply));
-        let has_arrived = cx.ask_below(|reply| Query::DirectArrived(u64::MAX, reply));
-        if is_admitted == Some(None) || has_arrived == Some(false) {
-            return true;
-        }
-        let is_queued_below = !cx.ask_all_below(|reply| Query::Unsent(reply)).is_empty();
-        self.waiting.values().flatten().any(|queued| queued.msg.is_multicast())
-            || is_queued_below && self.unconfirmed_destinations.contains(&None)
     }
 
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {

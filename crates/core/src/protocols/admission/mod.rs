@@ -5,8 +5,10 @@
 //! can only be withdrawn by the layers below, and only until flow control admits it. Without
 //! backpressure from below, messages are not queued here.
 
+mod abandoning;
 mod allowance;
 mod lingering;
+mod multicast_routes;
 mod queues;
 
 pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
@@ -35,6 +37,7 @@ use alloc::vec::Vec;
 use allowance::BypassBuckets;
 use core::time::Duration;
 use lingering::{LINGER, Lingering};
+use multicast_routes::MulticastRoutes;
 use queues::{
     Destination, QueueKey, QueuedMessage, Queues, Totals, acks_cover_earlier, blocked_by_earlier,
     capacity, is_queued, key_of, start_head_wait, subset, would_overtake,
@@ -85,6 +88,7 @@ pub struct Admission {
     /// The destinations (`None` for all members) of messages whose arrival no acknowledgement or
     /// reply will confirm. Before leaving, this member asks these destinations for confirmation.
     unconfirmed_destinations: BTreeSet<Option<Uuid>>,
+    multicast_routes: MulticastRoutes,
     /// Whether the application has sent a direct message, whose arrival a leave waits for too.
     has_sent_direct: bool,
     /// The last [`Command::LingerUntil`].
@@ -218,6 +222,9 @@ impl Admission {
     fn pass_or_queue(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
         msg.serial = self.next_serial();
         let key = key_of(&msg);
+        if key.0 == Destination::All {
+            self.multicast_routes.record_message(cx.local(), &msg);
+        }
         let bytes = msg.length() as u64;
         let behind = self.waiting.contains_key(&key);
         let capacity = self.capacity_for(&msg, cx);
@@ -625,6 +632,9 @@ impl Protocol for Admission {
             return RunFlow::Split;
         }
         run.serial = self.next_serial();
+        if to.is_none() {
+            self.multicast_routes.record_run(run);
+        }
         self.allowance.refill(to, cost, None);
         RunFlow::Pass
     }
@@ -729,6 +739,7 @@ impl Protocol for Admission {
 
     fn on_sent(&mut self, key: u64, result: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         self.allowance.operation_ended(OpId(key), result.is_ok());
+        self.multicast_routes.operation_ended(OpId(key), result.is_ok());
         match self.operations.remove(&OpId(key)) {
             Some(PendingLocation::Timed) => cx.disarm(TimerKey(key)),
             Some(PendingLocation::StateTransfer) => self.state_transfers -= 1,

@@ -16,12 +16,13 @@
 
 use crate::protocols::reliable::{connection_id, copy_seqno_headers, sequence_number};
 use crate::stack::query::StreamPosition;
+use crate::stack::tombstone;
 use crate::types::capabilities;
 use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags};
-use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, VecMap, wire};
+use crate::{Consumed, Disposition, DropReason, Message, Pool, Time, Uuid, VecMap, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -165,6 +166,8 @@ struct Assembly {
     serial: u32,
     /// Whether a flow-controlled fragment has arrived. Repeated fragments are exempt.
     is_charged: bool,
+    /// Whether a lower layer has dropped a fragment, which makes the message a [`tombstone`].
+    is_dropped: bool,
     /// The announced number of fragments.
     total: i32,
     /// The first fragment without its payload. It provides the message's headers, flags and type.
@@ -201,7 +204,10 @@ impl Assembler {
         now: Time,
         decode: impl FnOnce(Option<i16>, Bytes) -> Option<wire::Message>,
     ) -> Result<Option<Message>, DropReason> {
-        let receipt = Consumed::one(src, m.receipt);
+        let mut receipt = Consumed::one(src, m.receipt);
+        if m.is_tombstone {
+            receipt.disposition = Disposition::Failed;
+        }
         let part = match &m.body {
             Body::Fragment(part) => Some(part.clone()),
             body => body.as_bytes().cloned(),
@@ -257,6 +263,7 @@ impl Assembler {
             sender.discard(f.id, &mut self.freed);
             return Err(DropReason::Stale);
         }
+        assembly.is_dropped |= m.is_tombstone;
         if let Some(seqno) = sequence_number(&m).filter(|_| is_last && m.has(Flags::OOB))
             && self.last_fragments.len() < MAX_LAST_FRAGMENTS
         {
@@ -299,6 +306,7 @@ impl Assembler {
         };
         let (serial, last) = (assembly.serial, assembly.last.take());
         let first_seqno = assembly.first_seqno;
+        let is_dropped = assembly.is_dropped;
         match assembly.finish(f, original, decode) {
             Some(mut wire) => {
                 copy_seqno_headers(&mut wire, last.as_deref().unwrap_or(&m.wire));
@@ -319,6 +327,9 @@ impl Assembler {
                 let state = if is_routed { SlotState::Routed } else { SlotState::Raw };
                 if sender.completed(class, serial, state) {
                     assembled.receipt.reassembled = Some(serial);
+                }
+                if is_dropped {
+                    tombstone::make(src, &mut assembled);
                 }
                 Ok(Some(assembled))
             }
@@ -585,6 +596,10 @@ impl Assembly {
         let payload = Bytes::from(self.assembled);
         let is_untyped = matches!(first.body, Body::Fragment(_));
         if is_untyped || f.needs_deserialization {
+            // The dropped bytes may be damaged.
+            if self.is_dropped {
+                return Some(wire::Message { body: Body::Empty, ..first });
+            }
             let mut assembled = decode(is_untyped.then_some(f.original_type), payload)?;
             (assembled.dest, assembled.src) = (first.dest, first.src);
             return Some(assembled);

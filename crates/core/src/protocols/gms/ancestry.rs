@@ -153,7 +153,7 @@ impl Gms {
         let merge = self.merges.last.as_ref();
         let digest = merge.filter(|(merged, _)| merged.id == view.id).map(|(_, digest)| digest);
         let mut last = payload::view_unicast(to, view, digest);
-        self.list_voluntary_leavers(&mut last, cx.local());
+        self.list_leavers(&mut last, cx.local());
         if let Some((merged, digest)) = merge
             && merged.id.id < view.id.id
             && theirs < Some(merged.id.id)

@@ -74,6 +74,8 @@ impl Gms {
             for extension in m.headers.extensions() {
                 if let Extension::LeftVoluntarily(members) = extension {
                     self.receive_voluntary_leavers(members, cx);
+                } else if let Extension::MessagesAbandoned(list) = extension {
+                    self.receive_incomplete_leavers(list, cx);
                 }
             }
             self.receive(src, &h, &m, cx);

@@ -238,6 +238,7 @@ impl Gms {
         if !self.requests.volunteers.is_empty() {
             self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
         }
+        self.incomplete_leavers.clone_from(&self.requests.abandoned);
         cx.mark_if(Mark::JoinerOfPendingViewInherited, || {
             base.id.creator != local
                 && base.members.iter().any(|m| view.contains(*m) && !self.is_member(*m))
@@ -251,7 +252,7 @@ impl Gms {
         }
         let use_delta = self.config.use_delta_views && self.full_view_sent;
         let mut announcement = payload::view_multicast(&view, use_delta.then_some(base));
-        self.list_voluntary_leavers(&mut announcement, local);
+        self.list_leavers(&mut announcement, local);
         let others = view.members.iter().copied().filter(|m| *m != local).collect();
         self.publish(Arc::clone(&view), ReceiveWindowUpdate::MatchView, announcement, others, cx);
         for joiner in &next.joiners {
@@ -460,7 +461,14 @@ impl Gms {
             cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
         let extension = request.headers.extension_of(ProtId::GMS);
-        let has_abandoned_messages = matches!(extension, Some(wire::Extension::MessagesAbandoned));
+        let mut has_abandoned_messages = false;
+        if let Some(wire::Extension::MessagesAbandoned(list)) = extension {
+            has_abandoned_messages = true;
+            if let Some(abandoned) = list.iter().find(|abandoned| abandoned.member == src) {
+                self.queue_abandoned(abandoned);
+                self.receive_incomplete_leavers(core::slice::from_ref(abandoned), cx);
+            }
+        }
         self.queue_leave(Departing { has_abandoned_messages, ..Departing::new(leaver, src) }, cx);
         if let Some(wire::Extension::LeftVoluntarily(members)) = extension {
             for &member in members {

@@ -11,10 +11,15 @@
 
 use super::{Departing, Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
+use crate::wire::envelope::Abandoned;
 use crate::wire::{self, Extension};
-use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid};
+use crate::{AppEvent, Cx, Dir, DropReason, MembershipEvent, Message, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+
+/// The most leavers and [entries](Abandoned::entries) that a view lists. A leaver without room counts as
+/// having given up on all routes.
+const MAX_ABANDONED_IN_VIEW: usize = 260;
 
 /// Upper bound on the duration of a leave, in multiples of `leave_timeout`. The timeout restarts
 /// when the request is redirected or reported as queued, but never beyond this bound.
@@ -160,9 +165,39 @@ impl Gms {
 
     /// Lists the latest voluntary leavers in `view`, a message with a view. Every copy needs the
     /// list: a member that gets the view without it reports those leavers as failed.
-    pub(super) fn list_voluntary_leavers(&self, view: &mut Message, local: Uuid) {
+    fn list_voluntary_leavers(&self, view: &mut Message, local: Uuid) {
         if !self.voluntary_leavers.is_empty() && capabilities::is_rgroups(local) {
             view.headers.put_extension(Extension::LeftVoluntarily(self.voluntary_leavers.clone()));
+        }
+    }
+
+    /// Like [`Gms::list_voluntary_leavers`], and also lists what the other leavers have given up on.
+    pub(super) fn list_leavers(&self, view: &mut Message, local: Uuid) {
+        self.list_voluntary_leavers(view, local);
+        if !self.incomplete_leavers.is_empty() {
+            view.headers
+                .put_extension(Extension::MessagesAbandoned(self.incomplete_leavers.clone()));
+        }
+    }
+
+    /// Keeps what a leaver has given up on for the view that removes it, if that has room.
+    pub(super) fn queue_abandoned(&mut self, abandoned: &Abandoned) {
+        let queued = &mut self.requests.abandoned;
+        let entries: usize = queued.iter().chain([abandoned]).map(|a| 1 + a.entries()).sum();
+        if entries <= MAX_ABANDONED_IN_VIEW && queued.iter().all(|a| a.member != abandoned.member) {
+            queued.push(abandoned.clone());
+        }
+    }
+
+    /// Handles the list of incomplete leaves that accompanies a view or a leave request.
+    pub(super) fn receive_incomplete_leavers(&self, listed: &[Abandoned], cx: &mut Cx<'_>) {
+        for abandoned in listed {
+            let member = abandoned.member;
+            if member != cx.local() && self.is_member(member) {
+                Departing { has_abandoned_messages: true, ..Departing::new(member, member) }
+                    .notify(cx);
+                cx.raise(Dir::Up, MembershipEvent::MessagesAbandoned(abandoned.clone().into()));
+            }
         }
     }
 
@@ -326,8 +361,8 @@ impl Gms {
     /// because its successor may have missed their view.
     fn send_leave_request(&self, mut request: Message, cx: &mut Cx<'_>) {
         let are_removed = self.voluntary_leavers.iter().all(|m| self.has_removed(*m));
-        // A header has room for one annotation.
-        if !self.has_abandoned_messages && cx.group().is_coordinator() && are_removed {
+        // The receiver reads only one annotation.
+        if self.abandoned.is_none() && cx.group().is_coordinator() && are_removed {
             self.list_voluntary_leavers(&mut request, cx.local());
         }
         cx.send_down(self.annotate_abandonment(request));
@@ -335,8 +370,8 @@ impl Gms {
 
     /// Records in this member's leave request whether it has given up on accepted messages.
     fn annotate_abandonment(&self, mut request: Message) -> Message {
-        if self.has_abandoned_messages {
-            request.headers.put_extension(Extension::MessagesAbandoned);
+        if let Some(abandoned) = &self.abandoned {
+            request.headers.put_extension(Extension::MessagesAbandoned([abandoned.clone()].into()));
         }
         request
     }

@@ -190,8 +190,10 @@ pub struct Gms {
     leave_responses: LeaveResponses,
     /// The members that left at their own request in the last view change that had any.
     voluntary_leavers: Vec<Uuid>,
-    /// Whether this member's leave request is to have [`Extension::MessagesAbandoned`](crate::wire::Extension).
-    has_abandoned_messages: bool,
+    /// What the members that this member's last view has removed had given up on.
+    incomplete_leavers: Vec<crate::wire::envelope::Abandoned>,
+    /// What this member has given up on, which its leave request reports.
+    abandoned: Option<crate::wire::envelope::Abandoned>,
     /// The evictions that this member has requested.
     evictions: Vec<Eviction>,
     merges: MergeHistory,
@@ -449,8 +451,8 @@ impl Protocol for Gms {
                 cx.raise(Dir::Down, MembershipEvent::Connect);
                 self.connect(cx);
             }
-            (Dir::Down, Event::Membership(MembershipEvent::MessagesAbandoned)) => {
-                self.has_abandoned_messages = true;
+            (Dir::Down, Event::Membership(MembershipEvent::MessagesAbandoned(abandoned))) => {
+                self.abandoned = Some((**abandoned).clone());
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 cx.raise(Dir::Down, MembershipEvent::Disconnect);

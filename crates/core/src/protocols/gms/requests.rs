@@ -22,6 +22,8 @@ pub(super) struct Requests {
     leavers: BTreeSet<Uuid>,
     /// The `leavers` that have asked for it themselves.
     pub(super) volunteers: BTreeSet<Uuid>,
+    /// What other `leavers` have given up on.
+    pub(super) abandoned: Vec<crate::wire::envelope::Abandoned>,
     suspects: BTreeSet<Uuid>,
     /// When the first request was queued.
     since: Option<Time>,
@@ -150,6 +152,7 @@ impl Requests {
     pub(super) fn installed(&mut self, view: &View) {
         self.leavers.retain(|m| view.contains(*m));
         self.volunteers.retain(|m| view.contains(*m));
+        self.abandoned.retain(|abandoned| view.contains(abandoned.member));
         self.suspects.retain(|m| view.contains(*m));
         if self.len() == 0 {
             self.since = None;

@@ -3,8 +3,10 @@
 
 use super::target::Target;
 use crate::Time;
+use crate::wire::route::RouteKind;
 use crate::wire::session::{RouteHash, write_hashes};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use bytes::Bytes;
 use core::time::Duration;
 
@@ -22,6 +24,8 @@ const MAX_PEER_ENTRIES: usize = if cfg!(test) { 5_000 } else { 1_000_000 };
 
 #[derive(Debug)]
 struct Entry {
+    /// `None` for [`HAS_PREFIXES`].
+    kind: Option<RouteKind>,
     subscriptions: u64,
     /// The version that has added it.
     version: u64,
@@ -75,12 +79,12 @@ impl OwnInterest {
         self.entries.len()
     }
 
-    pub(super) fn subscribe(&mut self, route: RouteHash) {
+    pub(super) fn subscribe(&mut self, route: RouteHash, kind: Option<RouteKind>) {
         let entry = self.entries.entry(route).or_insert_with(|| {
             self.changed.insert(route);
             self.snapshot = None;
             self.newest_entry_version = self.version + 1;
-            Entry { subscriptions: 0, version: self.version + 1, expires: Time::ZERO }
+            Entry { kind, subscriptions: 0, version: self.version + 1, expires: Time::ZERO }
         });
         entry.subscriptions += 1;
     }
@@ -97,6 +101,15 @@ impl OwnInterest {
     /// Returns the first version that has an entry for `route`, if there is one.
     pub(super) fn version_of(&self, route: RouteHash) -> Option<u64> {
         self.entries.get(&route).map(|entry| entry.version)
+    }
+
+    /// Returns the entries that were added after `version`, each with its kind.
+    pub(super) fn added_after(
+        &self,
+        version: u64,
+    ) -> impl Iterator<Item = (RouteHash, Option<RouteKind>)> {
+        let added = self.entries.iter().filter(move |(_, entry)| entry.version > version);
+        added.map(|(route, entry)| (*route, entry.kind))
     }
 
     /// Returns the version that has added the newest entry, or 0.
@@ -148,9 +161,10 @@ impl OwnInterest {
 }
 
 /// The known entries of a peer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Entries {
-    hashes: BTreeSet<RouteHash>,
+    /// A [copy](super::room) shares them until they change.
+    hashes: Arc<BTreeSet<RouteHash>>,
     /// Whether `hashes` contains [`HAS_PREFIXES`].
     has_prefixes: bool,
 }
@@ -170,7 +184,7 @@ impl Entries {
 }
 
 /// The copy of a peer's table.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum PeerInterest {
     /// Its snapshot has not ended, so it may want any route.
     Incomplete(Entries),
@@ -212,7 +226,7 @@ impl PeerInterest {
 
     pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>) {
         let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
-        routes.hashes.extend(added);
+        Arc::make_mut(&mut routes.hashes).extend(added);
         routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
         if routes.hashes.len() > MAX_PEER_ENTRIES {
             *self = Self::Everything;
@@ -222,7 +236,7 @@ impl PeerInterest {
     pub(super) fn remove(&mut self, removed: impl Iterator<Item = RouteHash>) {
         let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
         for route in removed {
-            routes.hashes.remove(&route);
+            Arc::make_mut(&mut routes.hashes).remove(&route);
         }
         routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
     }

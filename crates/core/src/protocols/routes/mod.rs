@@ -10,15 +10,19 @@
 //!   `wait_list`, and `stalls` handles the windows that stay full.
 //! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
 //! - `receiving` handles the frames of the peers, and `accounts` returns their credit.
+//! - `room` copies the windows for the driver.
+//! - `abandoning` finds the topics that an incomplete close leaves incomplete.
 //! - `servers` reports the members that serve a method.
 //! - `fan_out` finds the topics that should be broadcast.
 
+mod abandoning;
 mod accounts;
 mod fan_out;
 mod interest;
 mod publishing;
 mod queue_limit;
 mod receiving;
+mod room;
 mod scheduler;
 mod servers;
 mod session;
@@ -31,6 +35,7 @@ mod wait_list;
 mod waiting;
 mod windows;
 
+pub use abandoning::RoutesAbandoned;
 pub use fan_out::CostlyFanOut;
 pub use servers::Servers;
 pub use windows::RESERVE_PER_ROUTE;
@@ -49,6 +54,7 @@ use crate::{
     Interests, MembershipEvent, Message, MessageRun, Notice, PeerChange, Pool, Protocol, Query,
     Replied, RouteEvent, RunFlow, ServiceId, Spec, TimerKey, Traffic, Uuid, VecMap, ViewChange,
 };
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -403,6 +409,12 @@ impl Protocol for Routes {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
+            (Dir::Up, Event::Membership(MembershipEvent::MessagesAbandoned(abandoned))) => {
+                if let Some(session) = self.sessions.get_mut(&abandoned.member) {
+                    session.abandoned = Some(abandoned.clone());
+                }
+                return Flow::Stop;
+            }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.waiting.refuse_all(cx);
                 self.refuse_subscribes(cx);
@@ -498,6 +510,8 @@ impl Protocol for Routes {
             Query::DirectCapacity(route, dest, reply) => {
                 reply.send(self.capacity(&Target::of_route(route.key(), *dest)))
             }
+            Query::DirectRoom(reply) => reply.send(Box::new(self.copy_room())),
+            Query::AbandonedTopics(reply) => reply.send(self.abandoned_topics()),
             Query::DirectBlockers(route, dest, reply) => {
                 reply.send(self.blockers(Target::of_route(route.key(), *dest).stream()))
             }

@@ -266,7 +266,7 @@ impl Routes {
     /// former subscribers that got those. They have no reader for it, so it needs no credit there.
     fn inform_rsvp(&self, envelope: &Envelope, addressees: &mut Addressees, cx: &mut Cx<'_>) {
         let target = &envelope.target;
-        if !self.has_rsvp || addressees.is_empty() && envelope.confirmation.is_none() {
+        if !self.has_rsvp {
             return;
         }
         let route = (!target.is_opaque()).then_some(target.route);
@@ -285,10 +285,9 @@ impl Routes {
             addressees.extend(former.iter().map(|peer| (*peer, NO_WINDOW)));
         }
         let id = envelope.confirmation.as_ref().map(|confirmation| confirmation.request.id);
-        cx.raise(
-            Dir::Up,
-            AckEvent::Addressed(Box::new(Addressed { route, id, subscribers, former })),
-        );
+        let addressed =
+            Addressed { route, prefixes: target.prefixes.clone(), id, subscribers, former };
+        cx.raise(Dir::Up, AckEvent::Addressed(Box::new(addressed)));
     }
 
     /// Makes the open chunk one that can take messages with this envelope.
@@ -423,25 +422,24 @@ impl Routes {
 
     /// Returns what `target` can send without waiting.
     pub(super) fn capacity(&self, target: &Target) -> DirectCapacity {
-        match self.waiting.head(target.stream()) {
-            Some(head) => {
-                let limited_by = self.blocking_windows(head).first().map(|(peer, _)| *peer);
-                DirectCapacity { bytes: 0, limited_by }
-            }
-            None => self.room(target, &self.addressees(target, None)),
+        if let Some(head) = self.waiting.head(target.stream()) {
+            let limited_by = self.blocking_windows(head).first().map(|(peer, _)| *peer);
+            return DirectCapacity { limited_by, ..DirectCapacity::default() };
         }
+        self.room(target, &self.addressees(target, None))
     }
 
     fn room(&self, target: &Target, addressees: &Addressees) -> DirectCapacity {
-        let mut least = DirectCapacity { bytes: u64::MAX, limited_by: None };
-        for (peer, window) in addressees {
-            let mut bytes = self.sessions.get(peer).map_or(u64::MAX, |s| s.windows.room(*window));
-            if self.waiting.streams.has_earlier(*peer, *window, target.stream()) {
-                bytes = 0;
-            }
+        let mut least = DirectCapacity::UNLIMITED;
+        for &(peer, window) in addressees {
+            let Some(session) = self.sessions.get(&peer) else { continue };
+            let is_claimed = self.waiting.streams.has_earlier(peer, window, target.stream());
+            let bytes = if is_claimed { 0 } else { session.windows.room(window) };
             if bytes < least.bytes {
-                least = DirectCapacity { bytes, limited_by: Some(*peer) };
+                least.bytes = bytes;
+                least.limited_by = Some(peer);
             }
+            least.outstanding = least.outstanding.max(session.windows.outstanding_on(window));
         }
         least
     }

@@ -318,6 +318,12 @@ impl Scheduler {
         self.queues.get(&Some(route)).map_or(0, |queue| queue.bytes)
     }
 
+    /// Returns the topics that have unsent messages.
+    pub(super) fn topics(&self) -> impl Iterator<Item = RouteHash> {
+        let firsts = self.queues.values().filter_map(Queue::first_messages);
+        firsts.filter(|messages| messages.class == Class::Topic).map(|messages| messages.route)
+    }
+
     /// Returns the lowest position of a topic's unsent message.
     pub(super) fn earliest_position(&self) -> Option<u64> {
         let firsts = self.queues.values().filter_map(Queue::first_messages);

@@ -8,10 +8,11 @@ use super::interest::{OwnInterest, PeerInterest};
 use super::queue_limit::{MIN_LIMIT, QueueLimit};
 use super::scheduler::{Content, Messages, Scheduler};
 use super::stalls::Stall;
-use super::target::reply_route;
+use super::subscribing::LateSubscribes;
+use super::target::{Class, reply_route};
 use super::windows::{RESERVE_PER_ROUTE, Windows};
-use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of, hash_of};
-use crate::wire::route::{Route, RouteKind};
+use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of};
+use crate::wire::envelope::Abandoned;
 use crate::wire::session::{
     CREDIT_LEN, FrameKind, HASH_LEN, RouteHash, SessionFrame, SessionId, write_credits,
     write_hashes,
@@ -97,7 +98,7 @@ pub(super) struct Session {
     /// Whether a subscribe has given up on the peer, and no report has arrived since.
     pub(super) is_silent: bool,
     /// The subscribes that have completed without the peer's confirmation, by the version that they need.
-    pub(super) late_subscribes: BTreeMap<u64, Vec<Option<Route>>>,
+    pub(super) late_subscribes: BTreeMap<u64, LateSubscribes>,
 
     /// The number of frames that this member has received.
     pub(super) received: u64,
@@ -113,6 +114,8 @@ pub(super) struct Session {
     pub(super) peer_blocked_on: Option<(Vec<RouteHash>, Time)>,
     /// The slices of each route's incomplete message.
     pub(super) partial_messages: BTreeMap<RouteHash, Vec<u8>>,
+    /// What the peer has given up on, if it is leaving without a complete close.
+    pub(super) abandoned: Option<Box<Abandoned>>,
 }
 
 impl Session {
@@ -149,6 +152,7 @@ impl Session {
             is_report_requested: false,
             accounts: Accounts::default(),
             partial_messages: BTreeMap::new(),
+            abandoned: None,
         }
     }
 
@@ -159,11 +163,15 @@ impl Session {
         self.may_lack_messages |= previous.may_lack_messages;
         self.is_silent = previous.is_silent;
         self.late_subscribes = previous.late_subscribes;
+        self.abandoned = previous.abandoned;
     }
 
     /// Ends the session with a peer that has left.
     pub(super) fn end(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         self.report_late_subscribes(peer, u64::MAX, cx);
+        if let Some(abandoned) = &self.abandoned {
+            self.report_abandoned(abandoned, cx);
+        }
         self.scheduler = Scheduler::default();
         self.report_reply_backlogs(peer, cx);
         cx.watch_unsent(peer, None);
@@ -178,6 +186,16 @@ impl Session {
                 .iter()
                 .filter_map(Unconfirmed::messages)
                 .any(|m| m.precedes(position))
+    }
+
+    /// Returns the topic of each unconfirmed frame in order, with the number of frames up to it, and then the
+    /// topics with unsent messages, with `u64::MAX`.
+    pub(super) fn unconfirmed_topics(&self) -> impl Iterator<Item = (RouteHash, u64)> {
+        let sent = self.unconfirmed.iter().filter_map(|frame| {
+            let messages = frame.messages().filter(|messages| messages.class == Class::Topic)?;
+            Some((messages.route, frame.number + 1))
+        });
+        sent.chain(self.scheduler.topics().map(|route| (route, u64::MAX)))
     }
 
     /// Returns the bytes that delay a leave, and whose arrival the peer has not confirmed.
@@ -411,35 +429,28 @@ impl Session {
         if self.in_flight == 0 {
             cx.watch_unsent(peer, None);
         }
-        let mut late_topics = BTreeSet::new();
-        for route in self.report_late_subscribes(peer, self.confirmed_version, cx) {
-            let topic = route.filter(|route| route.is(RouteKind::Topic));
-            late_topics.insert(topic.map(|topic| hash_of(topic.key())));
-        }
-        // A report without a route covers all others, and makes the publisher visit all its topics.
-        if late_topics.contains(&None) {
-            late_topics = [None].into();
-        }
-        for route in late_topics {
-            cx.raise(Dir::Up, AckEvent::LateSubscribe { peer, route });
+        for (route, is_prefix) in self.report_late_subscribes(peer, self.confirmed_version, cx) {
+            cx.raise(Dir::Up, AckEvent::LateSubscribe { peer, route, is_prefix });
         }
     }
 
-    /// Reports a gap for each late subscribe that needs `version` or an earlier one, and returns their routes.
+    /// Reports a gap for each late subscribe that needs `version` or an earlier one, and returns their
+    /// [entries](LateSubscribes::entries).
     fn report_late_subscribes(
         &mut self,
         peer: Uuid,
         version: u64,
         cx: &mut Cx<'_>,
-    ) -> Vec<Option<Route>> {
-        let mut routes = Vec::new();
-        while let Some(entry) = self.late_subscribes.first_entry().filter(|e| *e.key() <= version) {
-            routes.extend(entry.remove());
+    ) -> BTreeSet<(RouteHash, bool)> {
+        let mut entries = BTreeSet::new();
+        while let Some(first) = self.late_subscribes.first_entry().filter(|e| *e.key() <= version) {
+            let late = first.remove();
+            for route in late.routes {
+                MessagesMissed { from: peer, route, is_reunion: false }.notify(cx);
+            }
+            entries.extend(late.entries);
         }
-        for route in &routes {
-            MessagesMissed { from: peer, route: route.clone(), is_reunion: false }.notify(cx);
-        }
-        routes
+        entries
     }
 
     pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {

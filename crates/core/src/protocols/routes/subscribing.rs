@@ -7,7 +7,9 @@ use super::interest::HAS_PREFIXES;
 use super::scheduler::Content;
 use super::{ANNOUNCE, Routes, SUBSCRIBE, hash_of};
 use crate::wire::route::{Route, RouteKind, prefixes};
+use crate::wire::session::RouteHash;
 use crate::{Cx, OpId, SendRefusal, SendToken, Time, Withdrawal};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -24,11 +26,28 @@ pub(super) struct PendingSubscribe {
     deadline: Time,
 }
 
+/// Subscribes that have completed without the confirmation of a peer.
+#[derive(Debug, Default)]
+pub(super) struct LateSubscribes {
+    /// The routes that get a gap. `None` is a join, which concerns all.
+    pub(super) routes: Vec<Option<Route>>,
+    /// The hashes of the topics and prefixes that the peer may have skipped, each with whether it is a prefix.
+    pub(super) entries: BTreeSet<(RouteHash, bool)>,
+}
+
+impl LateSubscribes {
+    fn add_entry(&mut self, hash: RouteHash, kind: Option<RouteKind>) {
+        if let Some(kind @ (RouteKind::Topic | RouteKind::Prefix)) = kind {
+            self.entries.insert((hash, kind == RouteKind::Prefix));
+        }
+    }
+}
+
 impl Routes {
     pub(super) fn subscribe(&mut self, route: &Route, cx: &mut Cx<'_>) {
-        self.interest.subscribe(hash_of(route.key()));
+        self.interest.subscribe(hash_of(route.key()), RouteKind::of(route.key()));
         if route.is(RouteKind::Prefix) {
-            self.interest.subscribe(HAS_PREFIXES);
+            self.interest.subscribe(HAS_PREFIXES, None);
         }
         self.schedule_announcement(cx);
     }
@@ -99,9 +118,18 @@ impl Routes {
     fn complete(&mut self, subscribe: PendingSubscribe, cx: &mut Cx<'_>) {
         let PendingSubscribe { token, route, version, .. } = subscribe;
         for session in self.sessions.values_mut().filter(|s| s.confirmed_version < version) {
-            let routes = session.late_subscribes.entry(version).or_default();
-            if routes.last() != Some(&route) {
-                routes.push(route.clone());
+            let late = session.late_subscribes.entry(version).or_default();
+            if late.routes.last() == Some(&route) {
+                continue;
+            }
+            late.routes.push(route.clone());
+            match &route {
+                Some(route) => late.add_entry(hash_of(route.key()), RouteKind::of(route.key())),
+                None => {
+                    for (hash, kind) in self.interest.added_after(session.confirmed_version) {
+                        late.add_entry(hash, kind);
+                    }
+                }
             }
         }
         cx.resolve(token, Ok(()));

@@ -9,7 +9,7 @@ use crate::{Time, Uuid};
 use smallvec::SmallVec;
 
 /// The route of the messages whose frame a higher layer has made unreadable. Every member wants it.
-const OPAQUE: RouteHash = 1;
+pub(super) const OPAQUE: RouteHash = 1;
 
 /// The messages of one route to one member, or else to its subscribers. They keep their order.
 pub(super) type Stream = (RouteHash, Option<Uuid>);

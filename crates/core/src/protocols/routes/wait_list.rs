@@ -98,6 +98,11 @@ impl WaitList {
         }
     }
 
+    /// Returns the streams, each with its obstacle if it has been examined.
+    pub(super) fn obstacles(&self) -> impl Iterator<Item = (Stream, Option<Obstacle>)> {
+        self.waiters.iter().map(|(stream, waiter)| (*stream, waiter.obstacle))
+    }
+
     pub(super) fn wake_barriers(&mut self) {
         self.woken.extend(self.by_obstacle.get(&Obstacle::EarlierTopics).into_iter().flatten());
     }

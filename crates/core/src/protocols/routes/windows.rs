@@ -20,7 +20,7 @@ struct Window {
 }
 
 /// The windows of one session. Only routes with outstanding bytes have state.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Windows {
     max_credits: u64,
     routes: BTreeMap<RouteHash, Window>,
@@ -101,6 +101,15 @@ impl Windows {
 
     pub(super) fn is_empty(&self) -> bool {
         self.routes.is_empty()
+    }
+
+    /// Returns the number of routes with outstanding bytes.
+    pub(super) fn len(&self) -> usize {
+        self.routes.len()
+    }
+
+    pub(super) fn outstanding_on(&self, route: RouteHash) -> u64 {
+        self.routes.get(&route).map_or(0, |window| window.outstanding)
     }
 
     pub(super) fn outstanding(&self) -> u64 {

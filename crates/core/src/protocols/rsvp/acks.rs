@@ -171,7 +171,7 @@ impl Rsvp {
             }
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = true;
-                self.acks.tracker.schedule_ack(lane, id, m.receipt.segment_id, coverage, cx.now);
+                self.acks.tracker.schedule_ack(lane, id, m, coverage, cx.now);
                 cx.arm_if_idle(ARRIVAL_NOTICE, cx.now + self.config.resend_interval / 2);
             }
         }

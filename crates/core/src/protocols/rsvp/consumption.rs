@@ -6,11 +6,12 @@
 //! Messages are counted, not listed. Each synchronous message ends a segment of its sender's
 //! messages, and a segment is finished when it and all earlier segments are fully consumed. An
 //! out-of-band message that overtakes others also ends its segment, and messages that arrive later
-//! with a lower seqno are counted in that segment.
+//! with a lower seqno are counted in that segment. Both kinds are also [listed](super::overtaking), so
+//! that each acknowledgement reports only the failures that precede its message.
 
 use super::coverage::{Coverage, StreamState};
 use super::lane::Lane;
-use crate::wire::Flags;
+use super::overtaking::{Listed, ListedMessages, Position, may_overtake};
 use crate::{Consumed, Disposition, Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -25,6 +26,10 @@ type AckList = SmallVec<[PendingAck; 1]>;
 /// acknowledgements, and makes its synchronous messages share their failures.
 const MAX_SEGMENTS: usize = 131_072;
 
+/// Maximum number of failures whose position a segment keeps. An older one counts as preceding every
+/// acknowledgement.
+const MAX_FAILURES: usize = 1_024;
+
 /// The number of lanes below which idle ones are not removed.
 const SPARE_LANES: usize = 64;
 
@@ -34,6 +39,9 @@ pub(super) struct PendingAck {
     pub(super) id: u64,
     /// Set when this acknowledgement becomes due.
     pub(super) result: SegmentResult,
+    position: Position,
+    /// The disposition of its message, if that is listed.
+    own: Option<Disposition>,
     since: Time,
     /// Whether the sender was notified that the message has arrived and waits for the application.
     notified: bool,
@@ -75,6 +83,7 @@ pub(super) struct ConsumptionTracker {
     pub(super) removed_with_failure: Vec<Lane>,
     /// The id of the newest segment.
     last_segment_id: u32,
+    listed: ListedMessages,
 }
 
 /// Consecutive messages of one source whose consumption is counted together.
@@ -84,17 +93,19 @@ struct Segment {
     segment_id: u32,
     unconsumed: u64,
     result: SegmentResult,
-    /// The acknowledgements that wait for this segment to be consumed.
+    /// The listed messages that have failed, and that no acknowledgement has reported.
+    failures: VecDeque<Listed>,
+    /// The acknowledgements that wait for this segment to be consumed, in the order of their messages.
     pending: AckList,
     /// Whether the next message may be counted here regardless of its seqno.
     open: bool,
     /// The highest seqnos that the acknowledgements of this segment and of earlier ones cover. A
     /// message that arrives late is counted in the first segment whose coverage includes it.
     coverage: Coverage,
-    /// The highest seqnos of its messages.
+    /// The highest seqnos of its messages that are not listed.
     latest: Coverage,
-    /// Whether the segment also counts a message with a higher seqno than the synchronous message
-    /// that ends it, because that later message arrived first.
+    /// Whether the segment also counts such a message with a higher seqno than a synchronous
+    /// message, because that later message arrived first.
     overtaken: bool,
 }
 
@@ -105,6 +116,73 @@ impl Segment {
     fn is_finished(&self) -> bool {
         !self.open && self.unconsumed == 0 && self.pending.is_empty()
     }
+
+    fn has_failure(&self) -> bool {
+        self.result.has_failure() || !self.failures.is_empty()
+    }
+
+    /// Records the consumption of messages that are only counted, or that have not failed.
+    fn record_counted(&mut self, lane: Lane, consumed: &Consumed) {
+        // A subscription may begin at any time, and does not answer for earlier messages.
+        let precedes_subscription =
+            lane.is_named() && consumed.disposition == Disposition::NotSubscribed && !consumed.rsvp;
+        let is_failed = consumed.disposition == Disposition::Failed;
+        let result = &mut self.result;
+        result.has_earlier_failure |= is_failed && (!consumed.rsvp || consumed.messages > 1);
+        if consumed.rsvp || !(is_failed || precedes_subscription) {
+            result.disposition = result.disposition.max(consumed.disposition);
+        }
+    }
+
+    fn record_listed(&mut self, lane: Lane, message: Listed, consumed: &Consumed) {
+        let is_failed = consumed.disposition == Disposition::Failed;
+        if is_failed {
+            self.add_failure(message);
+        }
+        if let Some(id) = message.ack_id {
+            if let Some(pending) = self.pending.iter_mut().find(|pending| pending.id == id) {
+                pending.own = Some(consumed.disposition);
+            }
+        } else if !is_failed {
+            self.record_counted(lane, consumed);
+        }
+    }
+
+    fn add_failure(&mut self, message: Listed) {
+        if self.failures.len() == MAX_FAILURES {
+            self.failures.pop_front();
+            self.result.has_earlier_failure = true;
+            self.overtaken = true;
+        }
+        self.failures.push_back(message);
+    }
+
+    /// Moves the pending acknowledgements to `due`, with their results. The failures that follow all of
+    /// them remain.
+    fn acknowledge(&mut self, due: &mut AckList) {
+        let counted = core::mem::take(&mut self.result);
+        // Such a failure may be that of a later message, which only a later acknowledgement covers.
+        let repeats_failure = counted.has_earlier_failure && (self.overtaken || self.open);
+        let mut has_earlier_failure = counted.has_earlier_failure;
+        for pending in self.pending.drain(..) {
+            self.failures.retain(|failed| {
+                let is_own = failed.ack_id == Some(pending.id);
+                let is_later = failed.position.follows(&pending.position);
+                has_earlier_failure |= !is_own && !is_later;
+                is_later
+            });
+            let disposition = match pending.own {
+                None => counted.disposition,
+                // That is the failure of another synchronous message.
+                Some(own) if counted.disposition == Disposition::Failed => own,
+                Some(own) => own.max(counted.disposition),
+            };
+            let result = SegmentResult { disposition, has_earlier_failure };
+            due.push(PendingAck { result, ..pending });
+            has_earlier_failure = repeats_failure;
+        }
+        self.result.has_earlier_failure = counted.has_earlier_failure && self.overtaken;
+    }
 }
 
 /// Removes the leading finished segments. Their results carry over to the following segment,
@@ -113,6 +191,9 @@ fn remove_finished(segments: &mut VecDeque<Segment>) {
     while segments.len() > 1 && segments[0].is_finished() {
         let earlier = segments[0].result;
         segments[1].result.inherit(earlier);
+        for failed in core::mem::take(&mut segments[0].failures) {
+            segments[1].add_failure(failed);
+        }
         segments.pop_front();
     }
 }
@@ -126,7 +207,7 @@ fn index_of(segments: &VecDeque<Segment>, id: u32) -> Option<usize> {
 
 impl ConsumptionTracker {
     fn open(last_segment_id: &mut u32) -> Segment {
-        *last_segment_id = last_segment_id.checked_add(1).unwrap_or(1);
+        *last_segment_id = last_segment_id.checked_add(2).unwrap_or(2);
         Segment { segment_id: *last_segment_id, open: true, ..Segment::default() }
     }
 
@@ -142,19 +223,35 @@ impl ConsumptionTracker {
         }
         let last = &mut self.last_segment_id;
         let segments = self.lanes.entry(lane).or_insert_with(|| VecDeque::from([Self::open(last)]));
-        if let ([only], []) = segments.as_mut_slices() {
+        if let ([only], []) = segments.as_mut_slices()
+            && !messages.iter().any(may_overtake)
+        {
             only.unconsumed += messages.len() as u64;
             messages.iter_mut().for_each(|m| m.receipt.segment_id = only.segment_id);
-            // Regular messages of one batch arrive in order, so only the last one can raise
-            // `latest`.
-            let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
-            let skipped = if in_order { messages.len() - 1 } else { 0 };
-            messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
-        } else {
-            messages.iter_mut().for_each(|m| Self::track_in_segment(segments, m, streams));
+            // The messages are in order, so only the last one can raise `latest`.
+            if let Some(last) = messages.last() {
+                only.latest.extend(streams.position_of(last));
+            }
+            if lane.is_named() {
+                self.named_segments.insert(only.segment_id, lane);
+            }
+            return;
         }
-        if lane.is_named() {
-            self.named_segments.extend(messages.iter().map(|m| (m.receipt.segment_id, lane)));
+        for m in messages {
+            // Coverage only grows, so the search ends at the first segment that does not include `m`.
+            let closed = segments.iter().rev().skip(1);
+            let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
+            let at = segments.len() - 1 - late_by;
+            let segment = &mut segments[at];
+            segment.unconsumed += 1;
+            m.receipt.segment_id = segment.segment_id;
+            let is_listed = (late_by > 0 || may_overtake(m)) && self.listed.insert(m);
+            if !is_listed {
+                segment.latest.extend(streams.position_of(m));
+            }
+            if lane.is_named() {
+                self.named_segments.insert(segment.segment_id, lane);
+            }
         }
     }
 
@@ -169,7 +266,7 @@ impl ConsumptionTracker {
             if !lane.is_named() || segments.iter().any(is_busy) {
                 return true;
             }
-            if segments.iter().any(|segment| segment.result.has_failure()) {
+            if segments.iter().any(Segment::has_failure) {
                 self.removed_with_failure.push(*lane);
             }
             false
@@ -202,31 +299,31 @@ impl ConsumptionTracker {
         self.track_batch(lane, core::slice::from_mut(m), streams);
     }
 
-    fn track_in_segment(segments: &mut VecDeque<Segment>, m: &mut Message, streams: &StreamState) {
-        // Coverage only grows, so the search ends at the first segment that does not include `m`.
-        let closed = segments.iter().rev().skip(1);
-        let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
-        let at = segments.len() - 1 - late_by;
-        segments[at].unconsumed += 1;
-        segments[at].latest.extend(streams.position_of(m));
-        m.receipt.segment_id = segments[at].segment_id;
-    }
-
-    /// Schedules the acknowledgement `id` for when the message counted in segment `segment_id`, and
-    /// all messages in `coverage`, are consumed.
+    /// Schedules the acknowledgement `id` for when `m`, which has been counted, and all messages in
+    /// `coverage` are consumed.
     pub(super) fn schedule_ack(
         &mut self,
         lane: Lane,
         id: u64,
-        segment_id: u32,
+        m: &Message,
         coverage: Coverage,
         now: Time,
     ) {
+        let mut segment_id = m.receipt.segment_id;
+        let mut own = None;
+        if let Some(listed) = self.listed.get_mut(segment_id) {
+            listed.ack_id = Some(id);
+            segment_id = listed.segment_id;
+            own = Some(Disposition::Handled);
+        }
         let Some(segments) = self.lanes.get_mut(&lane) else { return };
         let Some(at) = segments.iter().rposition(|s| s.segment_id == segment_id) else { return };
-        let pending =
-            PendingAck { id, result: SegmentResult::default(), since: now, notified: false };
-        segments[at].pending.push(pending);
+        let position = Position::of(m);
+        let result = SegmentResult::default();
+        let ack = PendingAck { id, result, position, own, since: now, notified: false };
+        let pending = &mut segments[at].pending;
+        let later = pending.iter().rev().take_while(|p| p.position.follows(&position)).count();
+        pending.insert(pending.len() - later, ack);
         segments[at].overtaken |= segments[at].latest.exceeds(&coverage);
         if !coverage.is_empty() {
             segments.range_mut(at..).for_each(|s| s.coverage.extend(coverage));
@@ -278,22 +375,18 @@ impl ConsumptionTracker {
 
     /// Records consumption by the application, and returns the lane of the messages.
     pub(super) fn consumed(&mut self, consumed: &Consumed) -> Option<Lane> {
-        let Consumed { from, segment_id, .. } = *consumed;
+        let from = consumed.from;
+        let listed = self.listed.remove(consumed.segment_id);
+        let segment_id = listed.map_or(consumed.segment_id, |message| message.segment_id);
         let named = self.named_segments.get(&segment_id).copied();
         for lane in [named.unwrap_or(Lane::raw((from, true))), Lane::raw((from, false))] {
             let Some(segments) = self.lanes.get_mut(&lane) else { continue };
             let Some(index) = index_of(segments, segment_id) else { continue };
             let segment = &mut segments[index];
             segment.unconsumed = segment.unconsumed.saturating_sub(u64::from(consumed.messages));
-            // A subscription may begin at any time, and does not answer for earlier messages.
-            let precedes_subscription = lane.is_named()
-                && consumed.disposition == Disposition::NotSubscribed
-                && !consumed.rsvp;
-            let is_failed = consumed.disposition == Disposition::Failed;
-            let result = &mut segment.result;
-            result.has_earlier_failure |= is_failed && (!consumed.rsvp || consumed.messages > 1);
-            if consumed.rsvp || !(is_failed || precedes_subscription) {
-                result.disposition = result.disposition.max(consumed.disposition);
+            match listed {
+                Some(message) => segment.record_listed(lane, message, consumed),
+                None => segment.record_counted(lane, consumed),
             }
             if lane.is_named() && segment.unconsumed == 0 {
                 self.named_segments.remove(&segment_id);
@@ -342,14 +435,7 @@ impl ConsumptionTracker {
             if first.unconsumed > 0 || first.pending.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
-            let result = core::mem::take(&mut first.result);
-            for pending in &first.pending {
-                due.push(PendingAck { result, ..*pending });
-            }
-            first.pending.clear();
-            // The message that failed may be the later one that arrived first, which only the next
-            // acknowledgement covers.
-            first.result.has_earlier_failure = first.overtaken && result.has_earlier_failure;
+            first.acknowledge(&mut due);
             remove_finished(segments);
         }
         // All messages that the earlier acknowledgements covered have arrived, so the coverage is
@@ -374,6 +460,7 @@ impl ConsumptionTracker {
             segments.retain(|s| lane.is_multicast() && s.unconsumed > 0);
             for s in segments.iter_mut() {
                 s.pending.clear();
+                s.failures.clear();
                 (s.open, s.result) = (false, SegmentResult::default());
                 (s.coverage, s.latest) = Default::default();
             }
@@ -404,13 +491,7 @@ mod tests {
         if synchronous {
             m.receipt.rsvp = true;
             let coverage = streams.coverage_of(&m, || None);
-            tracker.schedule_ack(
-                Lane::raw(ALL),
-                number as u64,
-                m.receipt.segment_id,
-                coverage,
-                Time::ZERO,
-            );
+            tracker.schedule_ack(Lane::raw(ALL), number as u64, &m, coverage, Time::ZERO);
         }
         Consumed::one(ALL.0, m.receipt)
     }
@@ -447,6 +528,25 @@ mod tests {
         assert_ne!(seven.segment_id, nine.segment_id);
         tracker.consumed(&seven);
         assert_eq!(ids(tracker.due(Lane::raw(ALL), |_| true)), [8]);
+    }
+
+    #[test]
+    fn failures_beyond_the_limit_are_still_reported() {
+        for count in [MAX_FAILURES, MAX_FAILURES + 1] {
+            let mut tracker = ConsumptionTracker::default();
+            let last = deliver(&mut tracker, 10_000, true);
+            let first = deliver(&mut tracker, 1, true);
+            for number in 0..count {
+                let late = deliver(&mut tracker, 2 + number as i64, false);
+                tracker.consumed(&Consumed { disposition: Disposition::Failed, ..late });
+            }
+            tracker.consumed(&first);
+            tracker.consumed(&last);
+            let due = tracker.due(Lane::raw(ALL), |_| true);
+            let results: Vec<_> =
+                due.iter().map(|o| (o.id, o.result.has_earlier_failure)).collect();
+            assert_eq!(results, [(1, count > MAX_FAILURES), (10_000, true)]);
+        }
     }
 
     #[test]

@@ -146,14 +146,19 @@ impl StreamState {
             return;
         }
         if Path::of(m, true, cx) == Path::Ordered {
-            if let Some((_, seqno)) = self.position(Path::Regular, cx) {
-                m.headers.put_extension(Extension::CoversUnordered { seqno });
-            }
+            self.add_own_stream_seqno(m, cx);
         } else if let Some((_, seqno)) = self.position(Path::Ordered, cx) {
             m.headers.put_extension(Extension::CoversOrdered { view: self.view, seqno });
             if let Some(last) = cx.ask_below(|reply| Query::LastOrdered(reply)) {
                 m.headers.put_extension(Extension::Follows(last));
             }
+        }
+    }
+
+    /// Adds this member's last seqno to a totally ordered multicast.
+    pub(super) fn add_own_stream_seqno(&self, m: &mut Message, cx: &Cx<'_>) {
+        if let Some((_, seqno)) = self.position(Path::Regular, cx) {
+            m.headers.put_extension(Extension::CoversUnordered { seqno });
         }
     }
 

@@ -10,18 +10,18 @@ use super::waiting::Carrier;
 use crate::stack::event::Addressed;
 use crate::types::capabilities::is_visible_to;
 use crate::types::incident::Scope;
-use crate::wire::envelope::AckEntry;
 use crate::{Cx, Uuid};
 use alloc::vec::Vec;
 
 impl Rsvp {
     pub(super) fn record_addressees(&mut self, addressed: &Addressed, cx: &Cx<'_>) {
-        let Addressed { route, id, subscribers, former } = addressed;
+        let Addressed { route, prefixes, id, subscribers, former } = addressed;
         let sync = id.and_then(|id| self.syncs.get_mut(&id));
         match route {
             Some(route) => {
                 self.ledger.record_addressees(
                     *route,
+                    prefixes,
                     subscribers,
                     sync.as_ref().map(|sync| sync.position),
                 );
@@ -45,18 +45,6 @@ impl Rsvp {
         sync.addressees
             .settle(Status::NotSubscribed, |m| !subscribers.contains(&m) && !former.contains(&m));
         sync.begin_incidents(&self.ledger);
-    }
-
-    /// Tells `publisher` that this member may lack messages, which only the publisher can confirm.
-    #[cold]
-    pub(super) fn report_late_subscribe(
-        &mut self,
-        publisher: Uuid,
-        route: Option<u64>,
-        cx: &mut Cx<'_>,
-    ) {
-        self.report(publisher, AckEntry::LateSubscribe { route }, cx);
-        self.flushes.note_failure(cx.group().members());
     }
 
     /// Stops waiting for `peer` in the sends that its previous session has carried.

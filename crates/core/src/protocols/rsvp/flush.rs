@@ -511,6 +511,7 @@ impl Rsvp {
             return;
         }
         let local = cx.local();
+        let may_have_missed = self.awaits_late_subscribes(cx);
         let tracker = &mut self.acks.tracker;
         let is_done = |(caller, _): &(Uuid, u64), Target { wait, incomplete, .. }: &mut Target| loop {
             match wait {
@@ -538,7 +539,7 @@ impl Rsvp {
                 TargetWait::Consuming(segment_ids) => {
                     segment_ids
                         .retain(|(lane, segment_id)| !tracker.is_consumed(*lane, *segment_id));
-                    return segment_ids.is_empty();
+                    return segment_ids.is_empty() && !may_have_missed;
                 }
             }
         };

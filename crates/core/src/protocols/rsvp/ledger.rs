@@ -9,8 +9,9 @@ use crate::types::capabilities::is_visible_to;
 use crate::types::incident::{Cause, Incident, Incidents, Scope};
 use crate::{PeerChange, SyncLevel, Uuid, VecMap, ViewChange};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// The number of streams that are tracked exactly.
 const MAX_STREAMS: usize = if cfg!(test) { 256 } else { 131_072 };
@@ -67,10 +68,39 @@ pub(super) struct Record {
 /// The members that have got messages of a direct topic.
 #[derive(Clone, Debug, Default)]
 struct Audience {
-    /// When each was last an addressee. An entry is removed once that message is consumed.
-    last_addressed: VecMap<Uuid, u64>,
+    /// An entry is removed once the member's last message is consumed.
+    addressees: VecMap<Uuid, Addressee>,
+    /// When ROUTES admitted the latest message, or 0.
+    last_admitted: u64,
+    /// The hashes of the topic's prefixes, which are known from then on.
+    prefixes: Option<SmallVec<[u64; 2]>>,
     /// Any member may have got the messages up to here, because the ledger had forgotten the stream.
     forgotten_until: u64,
+}
+
+/// When the latest message of a direct topic went to a member, and when the latest one did not.
+#[derive(Clone, Copy, Debug)]
+struct Addressee {
+    last_addressed: u64,
+    last_skipped: u64,
+}
+
+impl Audience {
+    /// Records that the messages admitted at `at` go to `members`, which are sorted.
+    fn admit(&mut self, members: &[Uuid], at: u64) {
+        for &member in members {
+            let first = Addressee { last_addressed: at, last_skipped: self.last_admitted };
+            self.addressees.entry(member).or_insert(first).last_addressed = at;
+        }
+        self.last_admitted = self.last_admitted.max(at);
+        if self.addressees.len() > members.len() {
+            for (member, addressee) in &mut self.addressees {
+                if members.binary_search(member).is_err() {
+                    addressee.last_skipped = self.last_admitted;
+                }
+            }
+        }
+    }
 }
 
 impl Record {
@@ -85,7 +115,7 @@ impl Record {
     fn last_sent_to(&self, member: Uuid, peer: &Peer) -> Option<u64> {
         let Some(audience) = &self.audience else { return self.last_sent_since(peer.joined) };
         let forgotten = Some(audience.forgotten_until).filter(|until| *until > peer.joined.time);
-        audience.last_addressed.get(&member).copied().max(forgotten)
+        audience.addressees.get(&member).map(|to| to.last_addressed).max(forgotten)
     }
 
     /// Extends the record, so that it errs towards failure for the stream of `other` too.
@@ -104,10 +134,13 @@ impl Record {
         is_admitted_since.then_some(installation.time + 1)
     }
 
-    /// Returns whether this is a direct topic with unconfirmed messages that `peer` would be owed as a
-    /// subscriber.
-    fn may_have_skipped(&self, peer: &Peer) -> bool {
-        self.audience.is_some() && self.last_sent_since(peer.joined) > Some(self.consumed)
+    /// For a direct topic, returns when the latest message was sent that `member` has not got, although it
+    /// would be owed that message as a subscriber.
+    fn last_skipped(&self, member: Uuid, peer: &Peer) -> Option<u64> {
+        let audience = self.audience.as_ref()?;
+        let addressee = audience.addressees.get(&member);
+        let skipped = addressee.map_or(audience.last_admitted, |to| to.last_skipped);
+        Some(skipped.max(audience.forgotten_until)).filter(|at| *at > peer.joined.time)
     }
 
     /// Returns the cause to report if `peer` leaves now.
@@ -147,8 +180,6 @@ enum Change {
     Return(Installation),
     /// It lacks a multicast, or a unicast, on an unknown route.
     Loss(Peer, Scope),
-    /// It subscribed to a direct topic before this member knew that.
-    LateSubscribe(Peer),
 }
 
 impl Change {
@@ -178,7 +209,6 @@ impl Change {
             }
             Self::Loss(peer, lost) if lost == scope => unconfirmed(peer).and(Some(Cause::Failed)),
             Self::Loss(..) => None,
-            Self::LateSubscribe(peer) => record.may_have_skipped(&peer).then_some(Cause::Failed),
         }
     }
 }
@@ -258,6 +288,7 @@ impl Ledger {
     pub(super) fn record_addressees(
         &mut self,
         route: u64,
+        prefixes: &[u64],
         members: &[Uuid],
         position: Option<u64>,
     ) {
@@ -268,10 +299,14 @@ impl Ledger {
         let at = position.unwrap_or(self.clock);
         let record = self.record(Stream { route, dest: None });
         let audience = record.audience();
-        for member in members {
-            audience.last_addressed.insert(*member, at);
-        }
+        audience.prefixes.get_or_insert_with(|| prefixes.into());
+        audience.admit(members, at);
         record.last_sent = record.last_sent.max(at);
+    }
+
+    /// Returns the hashes of the prefixes of a direct topic, if they are known.
+    pub(super) fn prefixes(&self, route: u64) -> Option<&[u64]> {
+        self.records.get(&Stream { route, dest: None })?.audience.as_ref()?.prefixes.as_deref()
     }
 
     /// Treats all topics as broadcast from now on.
@@ -301,10 +336,9 @@ impl Ledger {
     ) {
         let record = self.records.get_mut(&Stream { route, dest: None });
         let Some(audience) = record.and_then(|record| record.audience.as_mut()) else { return };
-        let last_addressed = &mut audience.last_addressed;
         for member in members {
-            if last_addressed.get(&member).is_some_and(|at| *at <= position) {
-                last_addressed.remove(&member);
+            if audience.addressees.get(&member).is_some_and(|to| to.last_addressed <= position) {
+                audience.addressees.remove(&member);
             }
         }
     }
@@ -363,7 +397,7 @@ impl Ledger {
         if level == SyncLevel::OnDeliver {
             record.consumed = record.consumed.max(position);
             if let Some(audience) = &mut record.audience {
-                audience.last_addressed.retain(|_, at| *at > position);
+                audience.addressees.retain(|_, to| to.last_addressed > position);
             }
         }
     }
@@ -385,26 +419,61 @@ impl Ledger {
         self.apply(&[(member, Change::Loss(peer, scope))], position, &BTreeMap::new());
     }
 
-    /// Records that `member` may lack unconfirmed messages of the direct topic `route`, or of any.
+    /// Records that `member` subscribed to the direct topic `route` before this member knew that. Returns
+    /// whether it may have missed a message. That is a failure unless the message is confirmed.
     #[cold]
-    pub(super) fn record_late_subscribe(&mut self, member: Uuid, route: Option<u64>) {
-        let Some(&peer) = self.peers.get(&member) else { return };
-        let Some(route) = route else {
-            let position = self.tick();
-            return self.apply(
-                &[(member, Change::LateSubscribe(peer))],
-                position,
-                &BTreeMap::new(),
-            );
-        };
+    pub(super) fn record_late_topic(&mut self, member: Uuid, route: u64) -> bool {
+        let peer = self.peers.get(&member).copied();
         let stream = Stream { route, dest: None };
-        let may_lack = match self.records.get(&stream) {
-            Some(record) => record.may_have_skipped(&peer),
-            None => untracked_record(&self.forgotten, stream).last_sent > 0,
+        let (skipped, consumed) = match self.records.get(&stream) {
+            Some(record) => {
+                (record.last_skipped(member, &peer.unwrap_or_default()), record.consumed)
+            }
+            None => {
+                let record = untracked_record(&self.forgotten, stream);
+                (record.last_sent_since(peer.unwrap_or_default().joined), 0)
+            }
         };
-        if may_lack {
+        if peer.is_some() && skipped > Some(consumed) {
             self.record_failure(stream, member);
         }
+        skipped.is_some()
+    }
+
+    /// Like [`Ledger::record_late_topic`], for the topics under `prefixes`. Returns the prefixes under which
+    /// `member` may have missed a message.
+    #[cold]
+    pub(super) fn record_late_prefixes(
+        &mut self,
+        member: Uuid,
+        prefixes: &BTreeSet<u64>,
+    ) -> BTreeSet<u64> {
+        let mut failure = Incidents::default();
+        if self.peers.contains_key(&member) {
+            let (scope, position) = (Scope::Multicasts, self.tick());
+            failure = Incident { scope, cause: Cause::Failed, member, position }.into();
+        }
+        let peer = self.peers.get(&member).copied().unwrap_or_default();
+        let mut missed = BTreeSet::new();
+        for record in self.records.values_mut() {
+            let Some(skipped) = record.last_skipped(member, &peer) else { continue };
+            let matching: Vec<u64> =
+                match record.audience.as_ref().and_then(|audience| audience.prefixes.as_ref()) {
+                    Some(own) => own.iter().copied().filter(|p| prefixes.contains(p)).collect(),
+                    None => prefixes.iter().copied().collect(),
+                };
+            if !matching.is_empty() && skipped > record.consumed {
+                record.incidents.add(&failure);
+            }
+            missed.extend(matching);
+        }
+        if let Some(forgotten) = &mut self.forgotten
+            && forgotten.record.last_sent_since(peer.joined).is_some()
+        {
+            forgotten.record.incidents.add(&failure);
+            missed.extend(prefixes);
+        }
+        missed
     }
 
     /// Returns the number of the latest view that has reunited this member with `member`, or 0.
@@ -450,7 +519,7 @@ impl Ledger {
             self.apply_to_flushes(&changes, number);
             self.records.retain(|stream, record| {
                 if let Some(audience) = &mut record.audience {
-                    audience.last_addressed.retain(|member, _| view.contains(*member));
+                    audience.addressees.retain(|member, _| view.contains(*member));
                 }
                 stream.dest.is_none_or(|dest| view.contains(dest)) || !record.incidents.is_empty()
             });
@@ -535,7 +604,7 @@ impl Ledger {
                 }
                 // This member cannot know whether the other side has sent anything.
                 Change::Separation(_) | Change::Return(_) => Some(Cause::Separated),
-                Change::Loss(..) | Change::LateSubscribe(_) => None,
+                Change::Loss(..) => None,
             };
             let scope = Scope::Flushes;
             incidents.extend(cause.map(|cause| Incident { scope, cause, member, position }));

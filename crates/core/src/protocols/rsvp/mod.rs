@@ -19,8 +19,10 @@ mod flush;
 mod forgotten;
 mod jgroups;
 mod lane;
+mod late_subscribes;
 mod ledger;
 mod losses;
+mod overtaking;
 mod probes;
 mod readership;
 mod responses;
@@ -30,6 +32,7 @@ mod tests;
 mod waiting;
 
 use crate::stack::query::SendCapacity;
+use crate::stack::queued::Path;
 use crate::types::small_map::SmallMap;
 use crate::wire::envelope::AckProbe;
 use crate::wire::{Hints, ProtId};
@@ -97,6 +100,9 @@ pub struct Rsvp {
     jgroups: jgroups::ExpectedResponses,
     /// The entries of `syncs` that wait with a 16-bit id.
     with_short_id: BTreeSet<u64>,
+    /// The entries of `syncs` that a totally ordered multicast can overtake. Each such multicast says which
+    /// of them it follows, so that they do not report its failure.
+    unordered_syncs: BTreeSet<u64>,
     /// Whether `MayHaveNoRsvp` was emitted.
     warned: bool,
     ledger: ledger::Ledger,
@@ -108,6 +114,7 @@ pub struct Rsvp {
     is_ending_turn: bool,
     flushes: Flushes,
     losses: losses::Losses,
+    unchecked_subscribes: late_subscribes::UncheckedSubscribes,
     /// The probes that have arrived in this turn, with their senders.
     probes: Vec<(Uuid, AckProbe)>,
     counters: Counters,
@@ -162,6 +169,13 @@ impl Protocol for Rsvp {
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         self.streams.note_sent(msg);
         let stream = self.record_sent(msg, cx);
+        if !self.unordered_syncs.is_empty()
+            && stream.is_some()
+            && !msg.hints.contains(Hints::DIRECT)
+            && Path::of(msg, msg.is_multicast(), cx) == Path::Ordered
+        {
+            self.streams.add_own_stream_seqno(msg, cx);
+        }
         let asked = msg.sync.take().map(|s| *s).or_else(|| self.request_from_flags(msg, cx.now));
         if let Some(request) = asked {
             return self.begin(msg, request, cx);
@@ -189,6 +203,9 @@ impl Protocol for Rsvp {
     }
 
     fn run_down(&mut self, run: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        if !self.unordered_syncs.is_empty() && run.is_multicast() && !run.is_direct {
+            return RunFlow::Split;
+        }
         // A run contains no synchronous messages.
         self.record_sent_run(run);
         RunFlow::Pass
@@ -217,6 +234,7 @@ impl Protocol for Rsvp {
                 self.responses.forget_departed(view);
                 self.ledger.install(view, cx.local(), &self.confirmations_of_departed(view));
                 self.install(view, cx);
+                self.review_late_subscribes(view, cx);
                 self.install_flush_view(view, cx);
             }
             (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => {
@@ -239,8 +257,8 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Ack(AckEvent::MissedDirect)) => {
                 self.flushes.note_failure(cx.group().members())
             }
-            (Dir::Up, &Event::Ack(AckEvent::LateSubscribe { peer, route })) => {
-                self.report_late_subscribe(peer, route, cx);
+            (Dir::Up, &Event::Ack(AckEvent::LateSubscribe { peer, route, is_prefix })) => {
+                self.report_late_subscribe(peer, route, is_prefix, cx);
             }
             (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
                 self.arrived(*from, *id, cx)
@@ -312,6 +330,9 @@ impl Protocol for Rsvp {
             Query::UnconfirmedAddressees(route, reply) => {
                 reply.send(self.ledger.unconfirmed_addressees(*route))
             }
+            Query::TopicPrefixes(route, reply) => {
+                reply.send(self.ledger.prefixes(*route)?.to_vec())
+            }
             Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
             Query::SubsetBlockers(reply) if self.queued.len() >= MAX_QUEUED_COPIES => {
                 let oldest = self.queued.values().find_map(|copy| copy.dest);
@@ -349,6 +370,9 @@ impl Protocol for Rsvp {
         }
         for id in &self.with_short_id {
             check.require(self.syncs.contains_key(id), "a 16-bit id belongs to a pending send");
+        }
+        for id in &self.unordered_syncs {
+            check.require(self.syncs.contains_key(id), "an unordered send is pending");
         }
         self.flushes.check_invariants(check);
         self.acks.check_invariants(check);

@@ -89,7 +89,7 @@ impl Rsvp {
         }
     }
 
-    fn queue_response(&mut self, to: Uuid, entry: AckEntry, cx: &mut Cx<'_>) {
+    pub(super) fn queue_response(&mut self, to: Uuid, entry: AckEntry, cx: &mut Cx<'_>) {
         if to == cx.local() {
             return self.handle_response(to, entry, cx);
         }
@@ -122,6 +122,7 @@ impl Rsvp {
                 // It must not overtake the acknowledgement.
                 AckEntry::Results { result: AckResult::Missed, .. } => is_ordered = true,
                 AckEntry::Results { .. } => cx.mark_if(Mark::AckFollowsFailure, || is_ordered),
+                AckEntry::LateSubscribeChecked { .. } => {}
                 AckEntry::Failure { .. }
                 | AckEntry::Loss { .. }
                 | AckEntry::LateSubscribe { .. } => {

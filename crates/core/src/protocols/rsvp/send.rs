@@ -8,6 +8,7 @@ use super::probes::SyncMulticast;
 use super::waiting::{Carrier, PendingSync, Phase};
 use super::{REMIND, Rsvp, lane};
 use crate::stack::app::SyncEnd;
+use crate::stack::queued::Path;
 use crate::stack::size::first_fragment_len;
 use crate::types::capabilities;
 use crate::types::incident::Incidents;
@@ -125,6 +126,13 @@ impl Rsvp {
             accounted: Incidents::default(),
         };
         sync.begin_incidents(&self.ledger);
+        if level == SyncLevel::OnDeliver
+            && sync.multicast().is_some()
+            && Path::of(msg, true, cx) != Path::Ordered
+            && cx.ask_below(|reply| Query::Sequencer(reply)).is_some()
+        {
+            self.unordered_syncs.insert(id);
+        }
         self.syncs.insert(id, sync);
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);

@@ -175,7 +175,7 @@ pub(super) struct Counters {
     acks_received: u64,
     /// The received acknowledgements that were duplicates, late, or for an unknown message.
     acks_ignored: u64,
-    failures_reported: u64,
+    pub(super) failures_reported: u64,
 }
 
 impl Counters {
@@ -207,7 +207,8 @@ impl Rsvp {
             return;
         }
         self.ledger.learn_of_reunion(by, list.reunited_in);
-        for entry in &list.entries {
+        self.check_late_subscribes(by, &list.entries, cx);
+        for entry in list.entries.iter().filter(|e| !matches!(e, AckEntry::LateSubscribe { .. })) {
             self.handle_response(by, *entry, cx);
         }
     }
@@ -235,9 +236,9 @@ impl Rsvp {
                 let scope = if multicast { Scope::Multicasts } else { Scope::Unicasts };
                 self.ledger.record_loss(by, scope);
             }
-            AckEntry::LateSubscribe { route } => {
-                self.counters.failures_reported += 1;
-                self.ledger.record_late_subscribe(by, route);
+            AckEntry::LateSubscribe { .. } => self.check_late_subscribes(by, &[entry], cx),
+            AckEntry::LateSubscribeChecked { route, has_missed } => {
+                self.end_late_subscribe(by, route, has_missed, cx);
             }
         }
     }
@@ -419,6 +420,7 @@ impl Rsvp {
     pub(super) fn remove(&mut self, id: u64, cx: &mut Cx<'_>) -> Option<PendingSync> {
         let sync = self.syncs.remove(&id)?;
         cx.disarm(TimerKey(id));
+        self.unordered_syncs.remove(&id);
         if self.with_short_id.remove(&id) && self.with_short_id.len() + 1 == MAX_SHORT_IDS {
             cx.raise(Dir::Up, FlowEvent::Writable);
         }

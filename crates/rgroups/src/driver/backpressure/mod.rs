@@ -5,11 +5,13 @@
 //! in a cycle of the [wait-for graph](wait_graph) sends from the reply reserve, and so reads on.
 //! Its route is paused meanwhile, which bounds the requests that it has to answer.
 
+mod deadlock;
 mod rations;
 mod reports;
 mod wait_graph;
 mod waits;
 
+use self::deadlock::Deadlocks;
 use self::rations::Rations;
 use self::reports::Reports;
 use self::wait_graph::{Edges, WaitGraph};
@@ -18,6 +20,7 @@ use super::command_queue::{Gate, Verdict, Waiter};
 use super::delivery::Inbox;
 use super::pending::Pending;
 use super::shared::Shared;
+use super::task_id::TaskId;
 use crate::Address;
 use crate::log::log;
 use rgroups_core::node::Node;
@@ -39,10 +42,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const INTERVAL_PER_WAIT: Duration = Duration::from_micros(100);
 /// While nothing changes, the interval grows up to this.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a cycle must last, with the reserve used up, before a send fails.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
-/// The interval of the warnings about a cycle that may be a deadlock.
-const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 /// The time after which a send that waits for its route is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
@@ -72,10 +71,7 @@ pub(super) struct Backpressure {
     /// The size of the reply reserve in bytes, or 0 while it is not in use.
     reserve_size: u64,
     rations: Rations,
-    /// Since when each send has been in a cycle with the reserve used up.
-    deadlocked: BTreeMap<OpId, Time>,
-    /// When a cycle through a multiplexed reader is logged, if there is one.
-    next_cycle_warning: Option<Time>,
+    deadlocks: Deadlocks,
     /// The consumed messages of JGroups members, which cannot be paused, while the reserve is in use.
     withheld: Vec<Consumed>,
     /// The last [`Command::ReaderWaits`].
@@ -94,8 +90,7 @@ impl Backpressure {
             next_gate_event: None,
             reserve_size: 0,
             rations: Rations::default(),
-            deadlocked: BTreeMap::new(),
-            next_cycle_warning: None,
+            deadlocks: Deadlocks::default(),
             withheld: Vec::new(),
             reader_waits: true,
         }
@@ -202,6 +197,11 @@ impl Backpressure {
     /// Returns the routes whose unconsumed messages at this member may keep a sender waiting.
     pub(super) fn full_routes(&self) -> BTreeSet<Route> {
         self.reports.full_routes()
+    }
+
+    /// Returns the tasks that wait in a cycle which the reserve cannot resolve.
+    pub(super) fn deadlocked_tasks(&self, now: Time) -> impl Iterator<Item = TaskId> {
+        self.deadlocks.confirmed(now)
     }
 
     /// Answers the probes whose messages have been consumed.
@@ -415,8 +415,7 @@ impl Backpressure {
     ) -> (Vec<Arc<Inbox>>, BTreeMap<OpId, Verdict>) {
         let mut in_cycle = Vec::new();
         let mut verdicts = BTreeMap::new();
-        let mut uncertain_cycle = None;
-        let earlier = std::mem::take(&mut self.deadlocked);
+        let mut unresolved = BTreeMap::new();
         let members = node.stack().group().members().len() as u64;
         let limits = self.shared.inbox_limits;
         let credit = limits.credit_per_sender.max(limits.direct_credit).saturating_mul(members);
@@ -447,39 +446,17 @@ impl Backpressure {
                 }
             } else if is_at_gate {
                 verdicts.extend(sends.iter().map(|op| (*op, Verdict::SkipGate)));
-            } else if let Some(cycle) = self.graph.cycle(start, Edges::Certain) {
-                for op in sends {
-                    let since = earlier.get(&op).copied().unwrap_or(now);
-                    self.deadlocked.insert(op, since);
-                    if now.since(since) >= CONFIRM_AFTER {
-                        verdicts.insert(op, Verdict::Deadlock(self.describe(&cycle)));
-                    }
-                }
-            } else if uncertain_cycle.is_none() {
-                uncertain_cycle = self.graph.cycle(start, Edges::WithoutPauses);
+            } else if let Some(cycle) = self.graph.cycle(start, Edges::WithoutPauses) {
+                unresolved.insert(inbox.task(), cycle);
             }
         }
-        self.warn_of_uncertain_cycle(now, uncertain_cycle.as_deref());
-        let deadlock = verdicts.values().find(|verdict| matches!(verdict, Verdict::Deadlock(_)));
-        if let Some(Verdict::Deadlock(cycle)) = deadlock {
-            log!(warn, self.shared, code = "RG0446"; "a send fails because of a deadlock: {cycle}");
+        if let Some(task) = self.deadlocks.update(now, unresolved.keys().copied()) {
+            log!(warn, self.shared, code = "RG0446";
+                "a send waits because of a deadlock or a slow reader: {}",
+                self.describe(&unresolved[&task])
+            );
         }
         (in_cycle, verdicts)
-    }
-
-    /// Logs a lasting cycle through a multiplexed reader. No send fails, because it may end by itself.
-    fn warn_of_uncertain_cycle(&mut self, now: Time, cycle: Option<&[wait_graph::Node]>) {
-        let Some(cycle) = cycle else {
-            self.next_cycle_warning = None;
-            return;
-        };
-        if now < *self.next_cycle_warning.get_or_insert(now + CONFIRM_AFTER) {
-            return;
-        }
-        self.next_cycle_warning = Some(now + REPEAT_WARNING_AFTER);
-        log!(warn, self.shared, code = "RG0446";
-            "a send waits because of a slow reader or a deadlock: {}", self.describe(cycle)
-        );
     }
 
     fn describe(&self, cycle: &[wait_graph::Node]) -> String {

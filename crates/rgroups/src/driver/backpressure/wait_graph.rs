@@ -17,8 +17,6 @@ pub(super) enum Edges {
     /// A paused route waits for the reserve to drain, and so for any reader that holds its member's credit.
     All,
     WithoutPauses,
-    /// Also omits the edges of multiplexed readers, which may be merely slow.
-    Certain,
 }
 
 impl WaitGraph {
@@ -68,9 +66,6 @@ impl WaitGraph {
 
     fn successors(&self, node: Node, edges: Edges) -> Vec<Node> {
         let reader = self.reader(node);
-        if edges == Edges::Certain && reader.is_multiplexed {
-            return Vec::new();
-        }
         let route = reader.waits_on.as_ref();
         let mut successors = Vec::new();
         for (&member, status) in self.0.iter().filter(|(m, _)| reader.waits_for.contains(m)) {

@@ -127,7 +127,6 @@ impl<'a> LocalWaits<'a> {
                     senders: senders.clone(),
                     waits_for: wait.by.clone(),
                     waits_on: route.clone(),
-                    is_multiplexed: inbox.is_multiplexed(),
                 });
             }
             for (source, weight) in backlog {

@@ -5,84 +5,89 @@
 
 use super::Dest;
 use rgroups_core::protocols::routes::RESERVE_PER_ROUTE;
-use rgroups_core::stack::query::DirectCapacity;
+use rgroups_core::stack::query::{DirectCapacity, DirectRoom};
 use rgroups_core::wire::route::Route;
 use rgroups_core::{Uuid, VecMap};
 use std::collections::BTreeMap;
 
-/// The most that a window admits before the driver has looked at its route again, in bytes.
-const MAX_WINDOW: u64 = 512_000;
-/// The number of routes beyond which even low windows are forgotten.
+/// The most that a sender who can wait queues before the driver has looked at its route again, in bytes.
+const MAX_UNCHECKED: u64 = 512_000;
+/// The number of routes beyond which even the windows in use are forgotten.
 const MAX_ROUTES: usize = 8_192;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Window {
-    available: u64,
+    capacity: DirectCapacity,
+    /// Whether the stack has reported `capacity` for this route.
+    is_reported: bool,
+    /// The admitted bytes that `capacity` does not reflect.
+    spent: u64,
     /// The admitted bytes that are still in the command queue.
     queued: u64,
-    limited_by: Option<Uuid>,
-    /// The [epoch](DirectWindows::epoch) of the last update.
+    /// The [epoch](DirectWindows::epoch) of `capacity`.
     epoch: u64,
 }
 
-/// Why a window has not admitted a message.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Refusal {
-    /// The member that limits the window, if one is known.
-    pub(super) limited_by: Option<Uuid>,
-    /// Whether the window stays closed until the driver has updated it.
-    pub(super) is_outdated: bool,
+/// The sizes that follow from `max_credits`, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    /// The part of the reserve that each route has.
+    least: u64,
+    /// The window of a lone route.
+    full: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct DirectWindows {
-    /// The routes that were used recently. Any other has a window of `idle_size`.
+    /// The routes that were used recently. Any other is taken to be idle.
     windows: BTreeMap<Route, VecMap<Dest, Window>>,
-    idle_size: u64,
-    /// The bytes that ROUTES may hold although their send has returned.
-    max_backlog: u64,
-    /// The bytes that it holds.
-    backlog: u64,
-    /// How often the backlog has grown beyond its limit. While it is there, a window admits messages only if
-    /// it was updated in this epoch. That stops the blocked routes, and no others.
+    sizes: Sizes,
+    /// The room of all routes, while ROUTES holds too many accepted messages to take any route for idle.
+    room: Option<Box<dyn DirectRoom>>,
+    /// How often `room` has been set. It replaces the capacities of earlier epochs.
     epoch: u64,
 }
 
 impl DirectWindows {
     pub(crate) fn new(max_credits: u64) -> Self {
-        let idle_size = RESERVE_PER_ROUTE.min(max_credits / 8);
-        Self { idle_size, max_backlog: max_credits, ..Self::default() }
+        let least = RESERVE_PER_ROUTE.min(max_credits / 8);
+        Self { sizes: Sizes { least, full: max_credits / 4 * 3 }, ..Self::default() }
     }
 
-    /// Takes `cost` bytes from a window. If `may_exceed` is set, a window that is not low admits a message of
-    /// any size.
+    /// Takes `cost` bytes from a window. The error has the member that limits the window, if one is known.
     #[inline]
     pub(super) fn admit(
         &mut self,
         route: &Route,
         dest: Dest,
         cost: u64,
-        may_exceed: bool,
-    ) -> Result<(), Refusal> {
-        let Self { idle_size, epoch, .. } = *self;
-        let is_backlogged = self.is_backlogged();
-        self.with_window(route, dest, |window| {
-            if is_backlogged && window.epoch != epoch {
-                window.available = 0;
-                window.epoch = epoch;
-                return Err(Refusal { limited_by: window.limited_by, is_outdated: true });
+        can_wait: bool,
+    ) -> Result<(), Option<Uuid>> {
+        let Self { sizes, epoch, ref room, ref mut windows } = *self;
+        with_window(windows, route, dest, |stored| {
+            // A refusal changes nothing, because only the driver can reopen a window.
+            let mut window = *stored;
+            if let Some(room) = room
+                && window.epoch != epoch
+            {
+                window.set(room.capacity(route, dest), false, epoch);
             }
-            let fits = cost <= window.available || may_exceed && window.available >= idle_size;
+            let fits = if can_wait {
+                cost <= window.unchecked_bytes(sizes)
+            } else {
+                // A larger message might never fit, so it needs only a window that is not low.
+                let burst = window.burst_bytes(sizes, room.is_some());
+                cost <= burst
+                    || burst >= sizes.least
+                        && room.as_ref().is_none_or(|room| room.fits(route, dest, cost))
+            };
             if !fits {
-                return Err(Refusal { limited_by: window.limited_by, is_outdated: false });
+                return Err(window.capacity.limited_by);
             }
             window.charge(cost);
+            *stored = window;
             Ok(())
         })
-    }
-
-    fn is_backlogged(&self) -> bool {
-        self.backlog > self.max_backlog
     }
 
     pub(crate) fn contains(&self, route: &Route, dest: Dest) -> bool {
@@ -91,22 +96,7 @@ impl DirectWindows {
 
     /// Counts a message, whether or not it fits.
     pub(super) fn exceed(&mut self, route: &Route, dest: Dest, cost: u64) {
-        self.with_window(route, dest, |window| window.charge(cost));
-    }
-
-    #[inline]
-    fn with_window<R>(
-        &mut self,
-        route: &Route,
-        dest: Dest,
-        change: impl FnOnce(&mut Window) -> R,
-    ) -> R {
-        let windows = match self.windows.get_mut(route) {
-            Some(windows) => windows,
-            None => self.windows.entry(route.clone()).or_default(),
-        };
-        let idle = || Window { available: self.idle_size, ..Window::default() };
-        change(windows.entry(dest).or_insert_with(idle))
+        with_window(&mut self.windows, route, dest, |window| window.charge(cost));
     }
 
     /// Records that the driver has taken `cost` bytes of the route with this key.
@@ -116,44 +106,98 @@ impl DirectWindows {
         }
     }
 
-    /// Sets a window from its capacity in the stack. Returns whether it is *low*: smaller than that of an
-    /// idle route.
+    /// Sets a window from its capacity in the stack. Returns whether it [awaits credit](Window::awaits_credit).
     pub(crate) fn update(&mut self, route: &Route, dest: Dest, capacity: DirectCapacity) -> bool {
-        let Self { idle_size, epoch, max_backlog, .. } = *self;
-        // A topic without subscribers has no limit, but may get one before the next update.
-        let limit = MAX_WINDOW.min(max_backlog / 4 * 3);
-        self.with_window(route, dest, |window| {
-            window.epoch = epoch;
-            window.available = capacity.bytes.min(limit).saturating_sub(window.queued);
-            window.limited_by = capacity.limited_by;
-            window.available < idle_size
+        let Self { sizes, epoch, .. } = *self;
+        with_window(&mut self.windows, route, dest, |window| {
+            window.set(capacity, true, epoch);
+            window.awaits_credit(sizes)
         })
     }
 
-    pub(crate) fn set_backlog(&mut self, bytes: u64) {
-        if bytes > self.max_backlog.max(self.backlog) {
-            self.epoch += 1;
-        }
-        self.backlog = bytes;
+    /// Replaces the room of all routes, and returns the previous one.
+    pub(crate) fn set_room(
+        &mut self,
+        room: Option<Box<dyn DirectRoom>>,
+    ) -> Option<Box<dyn DirectRoom>> {
+        self.epoch += 1;
+        std::mem::replace(&mut self.room, room)
     }
 
     /// Forgets the windows that behave like that of an idle route, or all unused ones if there are too many.
     pub(crate) fn forget_idle(&mut self) {
         let has_too_many = self.windows.len() > MAX_ROUTES;
-        let is_backlogged = self.is_backlogged();
         self.windows.retain(|_, windows| {
             windows.retain(|_, window| {
-                let differs = is_backlogged || window.available < self.idle_size;
-                window.queued > 0 || differs && !has_too_many
+                window.queued > 0 || window.awaits_credit(self.sizes) && !has_too_many
             });
             !windows.is_empty()
         });
     }
 }
 
+#[inline]
+fn with_window<R>(
+    all: &mut BTreeMap<Route, VecMap<Dest, Window>>,
+    route: &Route,
+    dest: Dest,
+    change: impl FnOnce(&mut Window) -> R,
+) -> R {
+    let windows = match all.get_mut(route) {
+        Some(windows) => windows,
+        None => all.entry(route.clone()).or_default(),
+    };
+    change(windows.entry(dest).or_insert(Window::IDLE))
+}
+
 impl Window {
+    const IDLE: Self = Self {
+        capacity: DirectCapacity::UNLIMITED,
+        is_reported: false,
+        spent: 0,
+        queued: 0,
+        epoch: 0,
+    };
+
+    fn set(&mut self, capacity: DirectCapacity, is_reported: bool, epoch: u64) {
+        *self = Self { capacity, is_reported, spent: self.queued, queued: self.queued, epoch };
+    }
+
     fn charge(&mut self, cost: u64) {
-        self.available = self.available.saturating_sub(cost);
+        self.spent += cost;
         self.queued += cost;
+    }
+
+    /// Returns the bytes that a sender who can wait may queue. It asks the stack for the rest.
+    fn unchecked_bytes(&self, sizes: Sizes) -> u64 {
+        // A topic without subscribers has no limit, but may get one before the next update.
+        let limit = if self.is_reported { MAX_UNCHECKED.min(sizes.full) } else { sizes.least };
+        self.capacity.bytes.min(limit).saturating_sub(self.spent)
+    }
+
+    /// Returns the bytes that a sender who cannot wait may queue.
+    ///
+    /// Unless `is_backlogged`, the share of other routes is ignored while this one has some room. They may
+    /// have returned it, which does not update this window.
+    fn burst_bytes(&self, sizes: Sizes, is_backlogged: bool) -> u64 {
+        let reported = self.capacity.bytes.min(sizes.full);
+        let limit = if is_backlogged || reported < sizes.least {
+            reported
+        } else if self.is_busy(sizes) {
+            reported.max(sizes.full.saturating_sub(self.capacity.outstanding))
+        } else {
+            sizes.full
+        };
+        limit.saturating_sub(self.spent)
+    }
+
+    /// Returns whether the route has too much outstanding to be taken for idle.
+    fn is_busy(&self, sizes: Sizes) -> bool {
+        self.capacity.outstanding > sizes.full / 8
+    }
+
+    /// Returns whether the driver must update the window when credit arrives.
+    fn awaits_credit(&self, sizes: Sizes) -> bool {
+        self.unchecked_bytes(sizes) < sizes.least || self.is_busy(sizes)
     }
 }

@@ -325,17 +325,10 @@ impl CommandQueue {
         } else if state.gate.holds_direct(route, dest) {
             Err(state.gate.blockers(route, dest, cost).first().copied())
         } else {
-            let admitted = state.direct_windows.admit(route, dest, cost, effort == Effort::Try);
-            if admitted.is_err_and(|refusal| refusal.is_outdated) {
-                state.requests.push_back(Request::UpdateWindow(route.clone(), dest));
-            }
-            admitted.map_err(|refusal| refusal.limited_by)
+            state.direct_windows.admit(route, dest, cost, effort != Effort::Try)
         };
         if fits.is_err() {
             if !state.gate.take_from_reserve(dest, cost, effort) {
-                if let Some(Request::UpdateWindow(..)) = state.requests.back() {
-                    self.notify(state, Caller::OnlyQueues);
-                }
                 return fits;
             }
             state.direct_windows.exceed(route, dest, cost);
@@ -347,8 +340,8 @@ impl CommandQueue {
         Ok(())
     }
 
-    pub(super) fn with_direct_windows(&self, change: impl FnOnce(&mut DirectWindows)) {
-        change(&mut self.lock().direct_windows);
+    pub(super) fn with_direct_windows<R>(&self, change: impl FnOnce(&mut DirectWindows) -> R) -> R {
+        change(&mut self.lock().direct_windows)
     }
 
     /// Returns a new operation id.

@@ -36,8 +36,6 @@ pub(crate) enum Verdict {
     UseReserve,
     /// Wait for credit only, because the reserve is not available.
     SkipGate,
-    /// Fail with this description of the cycle.
-    Deadlock(String),
 }
 
 impl From<Verdict> for OpResult {
@@ -67,8 +65,6 @@ pub(crate) enum Request {
     },
     /// An operation has started or stopped waiting at the gate.
     GateChanged,
-    /// Updates the window of a direct route.
-    UpdateWindow(Route, Dest),
     /// Sends the probe of a route window.
     Probe(Dest, RouteOffset),
     /// Reports messages that the application has consumed.

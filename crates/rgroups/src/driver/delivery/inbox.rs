@@ -89,8 +89,6 @@ pub(crate) struct Inbox {
     /// The newest send of that task that was concurrent with a read. No other lock is taken while this
     /// one is held.
     concurrent_send: std::sync::Mutex<Option<Arc<Waiting>>>,
-    /// The [`TaskId`] of a task whose earlier `concurrent_send` has shown that it is multiplexed.
-    multiplexed_task: AtomicU64,
     /// Whether the phase is [`Phase::CutOff`], which the reader checks without the lock.
     is_cut_off: AtomicBool,
     /// The number and the weight of the messages in the reader's buffer. Only the reader writes them.
@@ -150,7 +148,6 @@ impl Inbox {
             task: 0.into(),
             is_handling: AtomicBool::new(false),
             concurrent_send: Default::default(),
-            multiplexed_task: 0.into(),
             is_cut_off: AtomicBool::new(false),
             buffered: Default::default(),
             requeued: Default::default(),
@@ -707,11 +704,7 @@ impl Inbox {
     }
 
     fn set_concurrent_send(&self, send: Option<Arc<Waiting>>) {
-        let op = send.as_ref().map(|send| send.op);
-        let previous = std::mem::replace(&mut *self.lock_concurrent_send(), send);
-        if previous.is_some_and(|previous| Some(previous.op) != op && !previous.is_cancelled()) {
-            self.multiplexed_task.store(self.task().0, Relaxed);
-        }
+        *self.lock_concurrent_send() = send;
     }
 
     fn lock_concurrent_send(&self) -> std::sync::MutexGuard<'_, Option<Arc<Waiting>>> {
@@ -727,12 +720,7 @@ impl Inbox {
         self.lock_concurrent_send().as_ref().filter(|send| !send.is_cancelled()).map(|send| send.op)
     }
 
-    /// Returns whether the reader's task has ever had a [concurrent send](Inbox::concurrent_send).
-    pub(crate) fn is_multiplexed(&self) -> bool {
-        self.concurrent_send().is_some() || self.multiplexed_task.load(Relaxed) == self.task().0
-    }
-
-    /// Assumes again that the sends of the reader's task may be replies. It still counts as multiplexed.
+    /// Assumes again that the sends of the reader's task may be replies.
     pub(crate) fn forget_concurrent_send(&self) {
         self.set_concurrent_send(None);
     }

@@ -11,12 +11,14 @@ use crate::log::log;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::gap::Gap;
 use crate::types::member_report::TopicReport;
+use rgroups_core::protocols::routes::hash_of;
 #[cfg(feature = "testing")]
 use rgroups_core::stack::invariants::Scope;
+use rgroups_core::wire::envelope::{ALL_PREFIXES, ALL_ROUTES};
 use rgroups_core::wire::route::{RAW, Route, RouteKind, prefixes};
 use rgroups_core::{Command, RouteEvent, Time};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
@@ -234,6 +236,19 @@ impl Routes {
     #[cold]
     pub(crate) fn report_gap(&self, gap: &Gap) {
         for inbox in self.select(has_gaps) {
+            inbox.push([Item::Gap(gap.clone())]);
+        }
+    }
+
+    /// Appends a gap to the subscriptions whose route is among the hashes of an incomplete close.
+    #[cold]
+    pub(crate) fn report_gap_on_listed(&self, hashes: &BTreeSet<u64>, gap: &Gap) {
+        let is_listed = |route: &Route| {
+            hashes.contains(&ALL_ROUTES)
+                || hashes.contains(&ALL_PREFIXES) && route.is(RouteKind::Prefix)
+                || hashes.contains(&hash_of(route.key()))
+        };
+        for inbox in self.select(|route| has_gaps(route) && is_listed(route)) {
             inbox.push([Item::Gap(gap.clone())]);
         }
     }

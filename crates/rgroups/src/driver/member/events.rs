@@ -13,7 +13,7 @@ use crate::{Address, ConnectError, Event, Evicted, MemberReport, NotReady, View}
 use rgroups_core::node::QueueId;
 use rgroups_core::protocols::gms::Departing;
 use rgroups_core::protocols::observer::{MAX_REPORT, ReportRequested, SendReport};
-use rgroups_core::protocols::routes::{CostlyFanOut, MessagesMissed};
+use rgroups_core::protocols::routes::{CostlyFanOut, MessagesMissed, RoutesAbandoned};
 use rgroups_core::services::rpc::Draining;
 use rgroups_core::wire::route::Route;
 use rgroups_core::{AppEvent, Notice, OpId, OpResult, Query, ServiceRequest, Time, Uuid};
@@ -57,6 +57,9 @@ impl Member {
                 Gap::MemberLost { member: Address(*from) }
             };
             self.report_gap(route.as_ref(), &gap);
+        } else if let Some(RoutesAbandoned { from, routes }) = notice.body.get() {
+            // A layer may still hold the view, and messages that precede the gap.
+            self.abandoned_routes.insert(*from, routes.clone());
         } else if let Some(CostlyFanOut { route, subscribers }) = notice.body.get() {
             log!(warn, self.shared, code = "RG0456";
                 "{route} is busy, and is sent to each of its {subscribers} subscribers; as a \
@@ -229,7 +232,14 @@ impl Member {
         let view = View::from_core(v);
         let is_rejoin = self.reporter.is_rejoining;
         self.review_exclusion(now, v);
-        self.report_lost(&self.reporter.history.lost_in(&view));
+        for member in self.reporter.history.lost_in(&view) {
+            let gap = Gap::MemberLost { member };
+            match self.abandoned_routes.get(&member.0) {
+                Some(routes) => self.shared.routes.report_gap_on_listed(routes, &gap),
+                None => self.shared.routes.report_gap(&gap),
+            }
+        }
+        self.abandoned_routes.retain(|member, _| v.contains(*member));
         if view.is_merge() {
             self.shared.routes.report_gap(&Gap::Separated);
         }

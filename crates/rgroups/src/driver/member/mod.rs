@@ -40,7 +40,7 @@ use rgroups_core::types::send;
 use rgroups_core::wire::Hints;
 use rgroups_core::wire::route::Route;
 use rgroups_core::{AppEvent, Command, MessageBatch, OpResult, Operation, Query, Time, Uuid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -136,6 +136,8 @@ pub(crate) struct Member {
     /// published again after the next grant.
     grants_published: Option<u64>,
     direct_routes: direct_routes::DirectRoutes,
+    /// The hashes of the routes that lack messages, for each member that is leaving without a complete close.
+    abandoned_routes: BTreeMap<Uuid, BTreeSet<u64>>,
     /// Whether `Shared::blocked` is set.
     is_blocked: bool,
     stats: Stats,
@@ -185,6 +187,7 @@ impl Member {
             backpressure: Backpressure::new(Arc::clone(&shared)),
             stalled_readers: StalledReaders::default(),
             exclusion: stuck_readers::Exclusion::None,
+            direct_routes: direct_routes::DirectRoutes::new(shared.inbox_limits.direct_credit),
             shared,
             providers,
             budget,
@@ -198,7 +201,7 @@ impl Member {
             dirty_queues: Vec::new(),
             max: BTreeMap::new(),
             grants_published: None,
-            direct_routes: direct_routes::DirectRoutes::default(),
+            abandoned_routes: BTreeMap::new(),
             is_blocked: false,
             stats: Stats::default(),
             waiting_since: None,
@@ -511,7 +514,6 @@ impl Member {
                 command
             }
             Request::GateChanged => return self.backpressure.note_change(now),
-            Request::UpdateWindow(route, dest) => return self.direct_routes.note_used(route, dest),
             Request::Probe(dest, probe) => {
                 self.note_routes(now);
                 return self.sends.push(self.backpressure.probe(now, dest, probe));
@@ -750,7 +752,7 @@ fn may_multicast(request: &Request) -> bool {
         Request::Messages(MessageBatch::Run(run), _) if run.is_direct => false,
         Request::Messages(_, (queue, _)) => !matches!(queue, QueueId::Unicast(_)),
         Request::Operation { waiter, .. } => waiter.direct_route.is_none(),
-        Request::Consumed(_) | Request::GateChanged | Request::UpdateWindow(..) => false,
+        Request::Consumed(_) | Request::GateChanged => false,
         // An RPC response is a unicast.
         Request::Command(Command::Operation(o)) => {
             o.service != rgroups_core::services::rpc::SERVICE

@@ -32,7 +32,7 @@ pub(super) enum Exclusion {
 impl Member {
     /// Observes the readers, and updates the state of the exclusion from their progress.
     pub(super) fn check_readers(&mut self, now: Time) {
-        let Self { shared, pending, transfers, .. } = self;
+        let Self { shared, pending, transfers, backpressure, .. } = self;
         self.stalled_readers.check(shared, now, || {
             if transfers.is_fetching() {
                 return Excused::All;
@@ -42,6 +42,10 @@ impl Member {
             shared.commands.with_gate(|gate| {
                 tasks.extend(gate.parked.values().flat_map(|queue| queue.values()).map(|p| p.task));
             });
+            // These wait for themselves, so the cause is not only at another member.
+            for task in backpressure.deadlocked_tasks(now) {
+                tasks.remove(&task);
+            }
             Excused::Tasks(tasks)
         });
         if self.stalled_readers.take_progress(&self.shared) {

@@ -303,6 +303,8 @@ impl<T, C: Encoder<T>> Topic<T, C> {
 
     /// Publishes a message if that is possible without waiting, like [`Channel::try_send`].
     ///
+    /// An idle direct topic takes a burst of one window, which is three quarters of `max_credits`.
+    ///
     /// # Errors
     /// Returns [`TopicError::Full`] if flow control would make it wait, and otherwise the errors of
     /// [`Topic::publish`].

@@ -7,7 +7,7 @@ use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Item, Subscription, Topic};
 use rgroups::{
-    AckOptions, Address, Channel, ChannelBuilder, Config, Event, Events, Message, SyncEnd,
+    AckOptions, Address, Channel, ChannelBuilder, Config, Event, Events, Flags, Message, SyncEnd,
 };
 use rgroups_core::Rng;
 use std::collections::BTreeMap;
@@ -273,6 +273,12 @@ impl Publisher {
         messages.len() - 1
     }
 
+    /// Returns a raw message, which may overtake others.
+    fn raw_message(&self, index: usize) -> Message {
+        let flags = [Flags::empty(), Flags::OOB, Flags::NO_TOTAL_ORDER][index % 3];
+        Message::multicast(index.to_string()).with_flags(flags)
+    }
+
     fn accept(&self, index: usize) {
         let now = self.run.now();
         self.run.state().0.messages[index].accepted = Some(now);
@@ -282,7 +288,7 @@ impl Publisher {
         let index = self.begin_message();
         let is_sent = match &self.topic {
             Some(topic) => topic.publish(&index).await.is_ok(),
-            None => self.channel.send(Message::multicast(index.to_string())).await.is_ok(),
+            None => self.channel.send(self.raw_message(index)).await.is_ok(),
         };
         assert!(is_sent || !self.channel.is_open());
         if is_sent {
@@ -300,7 +306,7 @@ impl Publisher {
                 (self.topic_index, topic.publish_and_wait_with(&index, options).await.ok())
             }
             (Some((_, index)), None) => {
-                let message = Message::multicast(index.to_string());
+                let message = self.raw_message(index);
                 (self.channel_index, self.channel.send_and_wait(message, options).await.ok())
             }
         };

@@ -191,7 +191,7 @@ impl App {
         self.shared().history.messages[id].is_refused = true;
     }
 
-    /// Only a closed channel may fail a publish. In particular, no reply may end in `Deadlock`.
+    /// Only a closed channel may fail a publish.
     fn check_error(&self, error: &TopicError) {
         let is_closed = matches!(error, TopicError::Send(SendError::Closed));
         self.expect("publish-succeeds", is_closed && !self.is_running(), error);

@@ -128,8 +128,7 @@ fn check_losses(history: &History, reader: &Reader, report: &mut Report) {
         }
         let sender = &history.members[message.sender];
         let next = reads.iter().find(|(_, other)| message.precedes(other));
-        // Limit: incomplete close.
-        if next.is_none() && (!survived || sender.status == Status::Leaving) {
+        if next.is_none() && !survived {
             continue;
         }
         let previous = reads.iter().rfind(|(_, other)| other.precedes(message));

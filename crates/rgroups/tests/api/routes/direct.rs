@@ -357,11 +357,9 @@ fn backlog_of_a_stuck_prefix_does_not_close_the_windows_of_other_topics() {
         assert!(accepted <= 701, "{accepted} messages were accepted");
 
         let healthy = topic(&a, "healthy");
-        // The first attempt makes the driver look at the topic.
-        assert!(healthy.try_publish(&filled(0)).is_err());
         for _ in 0..10 {
-            sleep(ms(700)).await;
             healthy.try_publish(&filled(1)).unwrap();
+            sleep(ms(700)).await;
         }
         until(|| received.load(Relaxed) == 10).await;
     });
@@ -398,7 +396,7 @@ fn busy_topic_that_most_members_read_is_reported_if_the_transport_has_multicast(
 }
 
 #[test]
-fn close_that_gives_up_on_messages_causes_a_gap() {
+fn message_that_a_close_gives_up_arrives_or_causes_a_gap() {
     for leaver in [0, 2] {
         on_both_transports(async |net, hosts, channels| {
             let (publisher, subscriber) = (&channels[leaver], &channels[1]);
@@ -411,11 +409,10 @@ fn close_that_gives_up_on_messages_causes_a_gap() {
             };
             let (closed, ()) = tokio::join!(publisher.clone().close(), heal);
             assert!(closed.is_err());
-            let mut item = value(timeout(secs(60), subscription.next()).await.unwrap());
-            if item.is_ok() {
-                item = value(timeout(secs(60), subscription.next()).await.unwrap());
-            }
-            assert_eq!(item, Err(Gap::MemberLost { member: publisher.address() }));
+            // The message may still arrive after the partition has healed.
+            let item = value(timeout(secs(60), subscription.next()).await.unwrap());
+            let lost = Gap::MemberLost { member: publisher.address() };
+            assert!(item == Ok(filled(1)) || item == Err(lost), "{item:?}");
         });
     }
 }
@@ -472,7 +469,7 @@ fn messages_that_a_late_subscribe_has_missed_are_not_confirmed() {
             assert_eq!(outcome.failed_earlier, [b.address()]);
             assert!(orders.publish_and_wait(&filled(3)).await.unwrap().is_success());
             assert!(idle.publish_and_wait(&filled(1)).await.unwrap().is_success());
-            assert!(is_prefix || other.publish_and_wait(&filled(2)).await.unwrap().is_success());
+            assert!(other.publish_and_wait(&filled(2)).await.unwrap().is_success());
             assert_eq!(a.flush(Some(secs(5))).await.unwrap().failed, [b.address()]);
             assert!(a.flush(Some(secs(5))).await.unwrap().is_success());
         });

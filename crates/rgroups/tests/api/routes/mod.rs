@@ -7,6 +7,7 @@ mod batches;
 mod direct;
 mod direct_calls;
 mod drain;
+mod exact_reports;
 mod exclusion;
 mod fan_out;
 mod flow_control;
@@ -26,6 +27,7 @@ mod stuck_readers;
 mod subscriptions;
 mod sync_sends;
 mod topic_state;
+mod try_publish;
 
 use crate::simulated::{join, simulate, simulate_topics, size, until};
 use rgroups::testing::TestNet;

@@ -3,8 +3,8 @@
 use super::route::payload;
 use super::{CAPACITY, SIZE, pair, value};
 use crate::simulated::{each, ms, secs, simulate_topics};
-use rgroups::topic::{Subscription, Topic, TopicError};
-use rgroups::{Channel, SendError, separate_task, with_task_id};
+use rgroups::topic::{Gap, Overflow, Subscription, Topic};
+use rgroups::{Channel, separate_task, with_task_id};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -201,24 +201,63 @@ fn replies_to_a_slow_reader_beside_a_publisher_wait_without_an_error() {
     });
 }
 
+/// The number of messages that a reply reserve holds at most: twice the credit of both pools and members,
+/// and twice the unread messages. On a broadcast topic, the queue of MFC adds 2 MB.
+const RESERVE: usize = 2 * (2 * 2 + 1) * CAPACITY + 2_000_000 / SIZE;
+
 #[test]
-fn loop_that_cancels_its_read_to_send_still_detects_a_deadlock() {
+fn publisher_that_starts_while_the_reader_pauses_waits_without_an_error() {
+    const COUNT: usize = 2 * RESERVE;
+    simulate_topics(async |net| {
+        let members = pair(&net, |builder| builder).await;
+        let published = Arc::new(AtomicUsize::new(0));
+        let tasks = subscribe_all(&members).await.map(|(topic, mut subscription)| {
+            let published = Arc::clone(&published);
+            tokio::spawn(async move {
+                topic.publish(&payload(0, SIZE)).await.expect("published");
+                let reading = async {
+                    subscription.next().await;
+                    sleep(secs(40)).await;
+                    for number in 0..COUNT {
+                        assert_eq!(value(subscription.next().await), Ok(payload(number, SIZE)));
+                    }
+                };
+                let publishing = async {
+                    sleep(secs(1)).await;
+                    for number in 0..COUNT {
+                        topic.publish(&payload(number, SIZE)).await.expect("published");
+                        published.fetch_add(1, Relaxed);
+                    }
+                };
+                tokio::join!(reading, publishing);
+            })
+        });
+        sleep(secs(39)).await;
+        assert!(published.load(Relaxed) <= 2 * (RESERVE + 2 * CAPACITY), "{published:?}");
+        for task in tasks {
+            task.await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn cut_off_ends_a_deadlock() {
     simulate_topics(async |net| {
         let members = pair(&net, |builder| builder).await;
         net.set_latency(ms(5), ms(0));
-        let tasks = subscribe_all(&members).await.map(|(topic, mut subscription)| {
+        let tasks = subscribe_all(&members).await.map(|(topic, subscription)| {
+            let mut subscription = subscription.with_overflow(Overflow::CutOff(secs(5)));
             tokio::spawn(async move {
                 while timeout(ms(1), subscription.next()).await.is_err() {
                     topic.publish(&payload(0, SIZE)).await.expect("published");
                 }
-                loop {
-                    if let Err(error) = topic.publish(&payload(1, SIZE)).await {
-                        return error;
-                    }
+                for _ in 0..3 * RESERVE {
+                    topic.publish(&payload(1, SIZE)).await.expect("published");
                 }
+                value(subscription.next().await)
             })
         });
-        let error = futures_util::future::select_all(tasks).await.0.unwrap();
-        assert!(matches!(error, TopicError::Send(SendError::Deadlock { .. })), "{error}");
+        let item = futures_util::future::select_all(tasks).await.0.unwrap();
+        assert_eq!(item, Err(Gap::CutOff));
     });
 }

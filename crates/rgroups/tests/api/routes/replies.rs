@@ -4,9 +4,10 @@ use super::member::Member;
 use super::route::{ALL, Delivery, Handler, Route, TOPIC, UNICAST, join_and_read, payload};
 use super::{CAPACITY, CREDITS, SIZE, config, for_each};
 use crate::simulated::{ms, secs, simulate_topics, size, until};
+use crate::warnings;
 use futures_util::future::join_all;
 use rgroups::testing::TestNet;
-use rgroups::{Address, Config, SendError};
+use rgroups::{Address, Config, NotReady, SendError};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::time::sleep;
@@ -167,42 +168,57 @@ fn replies_that_no_member_reads_complete() {
 }
 
 #[test]
-fn cycle_that_exhausts_the_reserve_fails_with_an_error_that_names_it() {
-    for routes in [
+fn cycle_that_exhausts_the_reserve_is_logged_and_fails_the_liveness_check() {
+    warnings::start_recording();
+    let cases = [
         [Route::Raw; 2],
         [Route::Topic("ping"), Route::Topic("pong")],
         [Route::Rpc("ping"), Route::Rpc("pong")],
-    ] {
+    ];
+    for (case, routes) in cases.into_iter().enumerate() {
         println!("routes: {routes:?}");
         simulate_topics(async |net| {
             let replier = Arc::new(Replier {
                 is_unicast: true,
-                replies_per_request: 1_000,
+                replies_per_request: 10_000,
                 ..Replier::new(routes)
             });
+            let names = ["alice", "bob"].map(|name| format!("{name}-{case}"));
             let builder = |name| net.host(name).builder_with(config());
-            let a = join_and_read(builder("alice"), &routes[..1], Arc::clone(&replier)).await;
-            let b = join_and_read(builder("bob"), &routes[1..], Arc::clone(&replier)).await;
+            let a = join_and_read(builder(&names[0]), &routes[..1], Arc::clone(&replier)).await;
+            let b = join_and_read(builder(&names[1]), &routes[1..], Arc::clone(&replier)).await;
             until(|| size(&a) == 2).await;
             // Both requests are sent before either arrives.
             net.set_latency(ms(5), ms(0));
-            let began = net.elapsed();
             routes[1].send(&a, Some(b.address()), payload(REQUEST, SIZE)).await.unwrap();
             routes[0].send(&b, Some(a.address()), payload(REQUEST, SIZE)).await.unwrap();
 
-            until(|| replier.error.get().is_some()).await;
-            let took = net.elapsed() - began;
-            assert!((secs(3)..secs(10)).contains(&took), "{took:?}");
-            let Some(SendError::Deadlock { cycle }) = replier.error.get() else {
-                panic!("{:?}", replier.error);
-            };
-            assert!(cycle.contains("alice") && cycle.contains("bob"), "{cycle}");
-            if routes[0] != Route::Raw {
-                assert!(cycle.contains("ping") && cycle.contains("pong"), "{cycle}");
+            sleep(secs(50)).await;
+            let sent = replier.sent.load(Relaxed);
+            // Each member has its credit, its reserve, and a queue of 2 MB in MFC and in UFC.
+            assert!(sent * replier.len <= 2 * (12 * CREDITS + 4_000_000), "{sent} replies");
+            for member in [&a, &b] {
+                assert!(member.monitor().health().await.is_live());
             }
-            // Exactly the accepted replies arrive.
-            sleep(secs(30)).await;
-            assert_eq!(replier.received.load(Relaxed), replier.sent.load(Relaxed));
+            sleep(secs(20)).await;
+            for member in [&a, &b] {
+                let health = member.monitor().health().await;
+                assert!(!health.is_live());
+                assert_eq!(health.not_ready(), [NotReady::ReaderStuck]);
+            }
+            assert_eq!(replier.sent.load(Relaxed), sent);
+            assert_eq!(replier.error.get(), None);
+
+            let warning = warnings::repeated(&names[0], "RG0446").await;
+            assert!(names.iter().all(|name| warning.contains(name)), "{warning}");
+            if routes[0] != Route::Raw {
+                assert!(warning.contains("ping") && warning.contains("pong"), "{warning}");
+            }
+
+            // The restart of one member frees the other.
+            b.kill();
+            sleep(secs(60)).await;
+            assert!(a.monitor().health().await.is_live());
         });
     }
 }

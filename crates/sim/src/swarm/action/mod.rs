@@ -22,6 +22,7 @@ impl Action {
         match self {
             Action::Start(n)
             | Action::Leave(n)
+            | Action::Linger(n, _)
             | Action::Crash(n)
             | Action::PowerOff(n)
             | Action::Restart(n)
@@ -42,6 +43,7 @@ impl Action {
             | Action::UpdateMap(n, ..)
             | Action::Subscribe(n, _)
             | Action::Unsubscribe(n, _)
+            | Action::Watch(n, _)
             | Action::Publish(n, ..)
             | Action::FetchState(n, ..)
             | Action::SetStatePolicy(n, _) => Some(n),
@@ -60,6 +62,7 @@ impl fmt::Display for Action {
         match self {
             Action::Start(n) => write!(f, "start {n}"),
             Action::Leave(n) => write!(f, "leave {n}"),
+            Action::Linger(n, time) => write!(f, "linger {n} {}", Seconds(*time)),
             Action::Crash(n) => write!(f, "crash {n}"),
             Action::PowerOff(n) => write!(f, "poweroff {n}"),
             Action::Restart(n) => write!(f, "restart {n}"),
@@ -95,6 +98,7 @@ impl fmt::Display for Action {
             Action::SetFailing(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
             Action::Subscribe(n, topic) => write!(f, "subscribe {n} {topic}"),
             Action::Unsubscribe(n, topic) => write!(f, "unsubscribe {n} {topic}"),
+            Action::Watch(n, topic) => write!(f, "watch {n} {topic}"),
             Action::Publish(n, topic, size, count) => {
                 write!(f, "publish {n} {topic} {size} {count}")
             }

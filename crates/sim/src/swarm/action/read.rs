@@ -33,6 +33,7 @@ impl Action {
         Ok(match verb {
             "start" => Action::Start(n),
             "leave" => Action::Leave(n),
+            "linger" => Action::Linger(n, time(w)?),
             "crash" => Action::Crash(n),
             "poweroff" => Action::PowerOff(n),
             "restart" => Action::Restart(n),
@@ -53,6 +54,7 @@ impl Action {
             "fail" => Action::SetFailing(n, one_of(w, &[(true, "on"), (false, "off")])?),
             "subscribe" => Action::Subscribe(n, w.number("the topic")?),
             "unsubscribe" => Action::Unsubscribe(n, w.number("the topic")?),
+            "watch" => Action::Watch(n, w.number("the topic")?),
             "publish" => {
                 let topic = w.number("the topic")?;
                 Action::Publish(n, topic, w.number("the size")?, w.number("the count")?)

@@ -59,6 +59,8 @@ pub enum Action {
     Start(String),
     /// Makes the node leave.
     Leave(String),
+    /// Limits the wait of the node's leave for its accepted messages to this time from now, as a shutdown does.
+    Linger(String, Duration),
     /// Kills the node's process.
     Crash(String),
     /// Powers off the node's host.
@@ -111,6 +113,8 @@ pub enum Action {
     Subscribe(String, u8),
     /// Ends the subscription to this direct topic.
     Unsubscribe(String, u8),
+    /// Follows the members that want this route, as a caller follows the servers of a method.
+    Watch(String, u8),
     /// Publishes to this direct topic: messages of this size in bytes, and this many.
     Publish(String, u8, usize, usize),
     /// Fetches the state from this member, or from any provider, with this timeout.

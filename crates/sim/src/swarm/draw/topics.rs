@@ -41,6 +41,27 @@ impl ScheduleBuilder {
         for _ in 0..3 {
             self.prefix_subscription();
         }
+        for _ in 0..6 {
+            let when = self.random_duration(Duration::from_secs(1), FAULTS_UNTIL);
+            let (name, topic) = (self.random_node(), self.rng.below(TOPICS) as u8);
+            self.at(when, Action::Watch(name, topic));
+        }
+        self.hurried_leaves(max_credits);
+    }
+
+    /// Lets half of the leaves follow a burst, and gives them little time to deliver it.
+    fn hurried_leaves(&mut self, max_credits: u64) {
+        for (at, action) in self.schedule.clone() {
+            let Action::Leave(name) = action else { continue };
+            if self.rng.chance(0.5) {
+                let when = at.saturating_sub(Duration::from_millis(1));
+                let topic = self.rng.below(TOPICS) as u8;
+                let size = self.rng.between(8, max_credits.min(60_000) / 4) as usize;
+                let time = self.random_duration(Duration::ZERO, Duration::from_millis(60));
+                self.at(when, Action::Publish(name.clone(), topic, size, 10));
+                self.at(when, Action::Linger(name, time));
+            }
+        }
     }
 
     /// Adds a subscription to all topics. A subscribe to one of them follows as its entry expires.
