@@ -5,6 +5,7 @@ mod corruption;
 mod directories;
 mod faults;
 mod founding;
+mod founding_crashes;
 mod health;
 mod lineage;
 mod listings;
