@@ -19,7 +19,9 @@ impl Program {
     /// Starts the program with additional environment variables.
     pub fn start_with_env(self, args: &[&str], env: &[(&str, &str)]) -> Proc {
         let mut command = Command::new(self.path);
-        for name in ["VOTERS", "DATA_DIR", "FOUNDER", "ZONE", "HOST_ID", "KEY_FILE", "INSECURE"] {
+        for name in
+            ["VOTERS", "DATA_DIR", "FOUNDER", "ZONE", "HOST_ID", "KEY_FILE", "INSECURE", "STORE_ID"]
+        {
             command.env_remove(format!("RGROUPS_{name}"));
         }
         command.args(args).envs(env.iter().copied());

@@ -23,8 +23,9 @@ type StoreId = String;
 #[derive(Debug, Args)]
 pub(crate) struct PinArgs {
     /// Use only the store with this id, or a successor of it. A node then never founds a store, and
-    /// a command selects among stores that are in conflict. `rgroups store status` shows the ids.
-    #[arg(long, env = "RGROUPS_STORE_ID", value_name = "ID")]
+    /// a command selects among stores that are in conflict. `rgroups store status` shows the ids
+    /// (default: the variable RGROUPS_STORE_ID).
+    #[arg(long, value_name = "ID")]
     store_id: Option<StoreId>,
 }
 

@@ -64,6 +64,8 @@ impl MemberHandle {
             .args(["up-member", "--name", name, "--cluster", &spec.cluster])
             .args(["--every", &format!("{}ms", spec.every.as_millis())])
             .args(["--voters", &spec.voters.to_string()])
+            // This cluster founds a store of its own, which a pin would prevent.
+            .env_remove("RGROUPS_STORE_ID")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);

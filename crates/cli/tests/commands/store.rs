@@ -429,3 +429,26 @@ fn locked_foreign_and_corrupt_directories_are_refused() {
     }
     assert_refused("demo", "corrupt");
 }
+
+#[test]
+fn variable_pins_a_node_unless_it_is_empty_or_overridden() {
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("variable"));
+    let data = dir.path("data");
+    let start = |pin: &str, extra_args: &[&str]| {
+        let mut args = vec!["--json", "node", "demo", "-n", "N", "--voters=1", LEASE];
+        args.extend(["--data-dir", data.as_str()]);
+        args.extend(net.options());
+        args.extend_from_slice(extra_args);
+        RGROUPS.start_with_env(&args, &[("RGROUPS_STORE_ID", pin)])
+    };
+    let mut founder = start("", &[]);
+    let id = await_voters(&mut founder, &["N"])["id"].as_str().expect("an id").to_owned();
+    put_colour(&net, "blue");
+    drop(founder);
+
+    let other = "6640f1c2a9b3e-5f0c21d7";
+    assert_fails(&start(other, &[]).wait(TIMEOUT), 4, "RG0922", other);
+    assert_fails(&start("shop", &[]).wait(TIMEOUT), 4, "RG0922", "RGROUPS_STORE_ID");
+    let mut overridden = start(other, &["--store-id", id.as_str()]);
+    assert_eq!(await_voters(&mut overridden, &["N"])["id"], id.as_str());
+}

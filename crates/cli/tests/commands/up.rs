@@ -24,7 +24,10 @@ impl Up {
         let mut args = vec!["--json", "up", "--every", "20ms", "--transport", net.transport];
         args.extend(net.settings());
         args.extend(extra_args);
-        RGROUPS.start_with_env(&args, &[("XDG_RUNTIME_DIR", folder.to_str().expect("a string"))])
+        let folder = folder.to_str().expect("a string");
+        // `up` founds its own store, so it must ignore a pin. This one would fail every join.
+        let env = [("XDG_RUNTIME_DIR", folder), ("RGROUPS_STORE_ID", "invalid")];
+        RGROUPS.start_with_env(&args, &env)
     }
 
     fn ctl(&self, args: &[&str]) -> CommandOutput {

@@ -78,6 +78,12 @@ impl Driver {
 
 /// The settings of a service that must be running before the member joins.
 pub(crate) trait Extension: Any + Debug + Send + Sync {
+    /// Returns a copy with the settings from environment variables, if any apply. It is called only for
+    /// a member that has real sockets.
+    fn with_environment(&self, _cluster: &str) -> Result<Option<Arc<dyn Extension>>, ConnectError> {
+        Ok(None)
+    }
+
     /// Checks the settings, and adds the layers that the service needs.
     fn configure(&self, _config: &mut Config, _cluster: &str) -> Result<(), ConnectError> {
         Ok(())
@@ -506,7 +512,16 @@ impl ChannelBuilder {
                 super::settings::use_network_of(plan, &StackPlan::udp());
                 plan.protocols.retain(|protocol| protocol.listener().is_none());
             }
-            None => self.config.apply_environment()?,
+            None => {
+                self.config.apply_environment()?;
+                if self.config.has_sockets() {
+                    for extension in &mut self.extensions {
+                        if let Some(changed) = extension.with_environment(cluster)? {
+                            *extension = changed;
+                        }
+                    }
+                }
+            }
         }
         for extension in &self.extensions {
             extension.configure(&mut self.config, cluster)?;

@@ -45,7 +45,7 @@ impl Config {
             && !is_insecure
     }
 
-    fn has_sockets(&self) -> bool {
+    pub(crate) fn has_sockets(&self) -> bool {
         matches!(self.transport(), Some("UDP" | "TCP"))
     }
 

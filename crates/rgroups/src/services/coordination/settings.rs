@@ -1,5 +1,6 @@
 //! The builder's settings for the store.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,8 @@ use crate::channel::{Extension, Owner, Wait};
 use crate::driver::shared::Shared;
 use crate::{ChannelBuilder, ConnectError, StoreId};
 
+const PIN_VARIABLE: &str = "RGROUPS_STORE_ID";
+
 /// The store settings of a member that uses the store.
 #[derive(Clone, Debug, Default)]
 struct StoreSettings {
@@ -21,7 +24,31 @@ struct StoreSettings {
     requires_quorum: bool,
 }
 
+/// Parses the value of `RGROUPS_STORE_ID`. An empty one counts as unset.
+fn parse_pin(value: Option<OsString>) -> Result<Option<StoreId>, String> {
+    let value = value.unwrap_or_default();
+    let text = value.to_string_lossy();
+    if text.trim().is_empty() {
+        return Ok(None);
+    }
+    match text.trim().parse::<StoreId>() {
+        Ok(id) => Ok(Some(id)),
+        Err(error) => Err(format!("{PIN_VARIABLE} is {text:?}: {error}")),
+    }
+}
+
 impl Extension for StoreSettings {
+    fn with_environment(&self, cluster: &str) -> Result<Option<Arc<dyn Extension>>, ConnectError> {
+        if self.config.pin.is_some() {
+            return Ok(None);
+        }
+        let mut settings = self.clone();
+        settings.config.pin = parse_pin(std::env::var_os(PIN_VARIABLE))
+            .map_err(|reason| ConnectError::Store { cluster: cluster.into(), reason })?;
+        let settings: Arc<dyn Extension> = Arc::new(settings);
+        Ok(Some(settings))
+    }
+
     fn configure(&self, config: &mut crate::Config, cluster: &str) -> Result<(), ConnectError> {
         let checked = match self.config.replica {
             Some(_) if !self.has_voters => {
@@ -144,8 +171,9 @@ impl ChannelBuilder {
         self.data_dir(path).with_replica(|replica| replica.is_shared = true)
     }
 
-    /// Pins this member to the store `id` and its successors. Default: the member uses the store that
-    /// it finds.
+    /// Pins this member to the store `id` and its successors. Default: the id in the environment
+    /// variable `RGROUPS_STORE_ID`. If that is unset or empty, the member uses the store that it finds.
+    /// In-process and simulated members ignore the variable.
     ///
     /// A pinned replica never founds a store, so a deployment that starts without its data directories
     /// stays unavailable instead of serving an empty store. Its join fails if its directory holds a
@@ -231,5 +259,21 @@ impl ChannelBuilder {
     /// [`Self::store_client`].
     pub fn require_quorum(self) -> Self {
         self.with_store(|store| store.requires_quorum = true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_pin;
+
+    #[test]
+    fn pin_variable_is_an_id_or_empty() {
+        let id = "6640f1c2a9b3e-5f0c21d7";
+        let pin = parse_pin(Some(format!("{id}\n").into())).unwrap();
+        assert_eq!(pin.unwrap().to_string(), id);
+        assert_eq!(parse_pin(None), Ok(None));
+        assert_eq!(parse_pin(Some("".into())), Ok(None));
+        let error = parse_pin(Some("shop".into())).unwrap_err();
+        assert!(error.starts_with("RGROUPS_STORE_ID is \"shop\": expected a store id"), "{error}");
     }
 }
