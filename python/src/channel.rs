@@ -86,6 +86,11 @@ impl Channel {
         Ok(self.channel.get()?.name_of(member.0))
     }
 
+    fn store_id(&self) -> PyResult<Option<String>> {
+        let status = self.channel.get()?.store_status();
+        Ok(status.and_then(|status| status.id).map(|id| id.to_string()))
+    }
+
     fn view(&self) -> PyResult<(u64, Vec<MemberFields>, bool)> {
         let channel = self.channel.get()?;
         Ok(view_fields(channel, &channel.view()))

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use pyo3::prelude::*;
 use rgroups::security::{ClusterKey, Keyring};
-use rgroups::{ChannelBuilder, Config};
+use rgroups::{ChannelBuilder, Config, StoreId};
 
 use crate::channel::Channel;
 use crate::failure::Failure;
@@ -36,6 +36,7 @@ pub(crate) struct Options {
     interests: Vec<String>,
     broadcast: Vec<String>,
     store_client: bool,
+    store_id: Option<String>,
     voters: Option<u32>,
     data_dir: Option<PathBuf>,
     zone: Option<String>,
@@ -104,6 +105,11 @@ impl Options {
     fn with_store(&self, mut builder: ChannelBuilder) -> PyResult<ChannelBuilder> {
         if self.store_client {
             builder = builder.store_client();
+        }
+        if let Some(text) = &self.store_id {
+            let parsed = text.parse::<StoreId>();
+            let id = parsed.map_err(|error| invalid(format!("store_id is {text:?}: {error}")))?;
+            builder = builder.store_id(id);
         }
         if let Some(count) = self.voters {
             builder = builder.voters(count);

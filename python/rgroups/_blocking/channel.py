@@ -49,6 +49,7 @@ def join(
     interests: Iterable[str] = (),
     broadcast: Iterable[str] = (),
     store_client: bool = False,
+    store_id: str | None = None,
     voters: int | None = None,
     data_dir: str | os.PathLike[str] | None = None,
     zone: str | None = None,
@@ -85,6 +86,9 @@ def join(
             receives. Subscribing to those takes no round trip.
         broadcast: The topics, or prefixes, that this member publishes as reliable multicasts.
         store_client: Whether to use locks, elections, counters and maps whose voters run elsewhere.
+        store_id: The id of the only store that this member may use, from `Channel.store_id` or
+            ``rgroups store status``. The member then never founds an empty store. Implies
+            ``store_client``. Default: ``RGROUPS_STORE_ID``, or else the store that it finds.
         voters: The number of data directories that vote in the store, normally one per host.
         data_dir: The directory that this host's workers share. One of them at a time runs the
             replica in it. Required with ``voters``.
@@ -126,6 +130,7 @@ def join(
         "interests": _strings("interests", interests),
         "broadcast": _strings("broadcast", broadcast),
         "store_client": store_client,
+        "store_id": store_id,
         "voters": voters,
         "data_dir": data_dir,
         "zone": zone,
@@ -193,6 +198,11 @@ class Channel:
     def is_open(self) -> bool:
         """False once the member has left or was evicted, and in a forked child."""
         return self._native.is_open()
+
+    @property
+    def store_id(self) -> str | None:
+        """The id of the store that this member uses, or None while it knows of none."""
+        return self._native.store_id()
 
     def name_of(self, member: Address) -> str | None:
         """Returns the logical name of a member, if it is known."""

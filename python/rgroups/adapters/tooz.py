@@ -45,6 +45,7 @@ _JOIN_OPTIONS: dict[str, Callable[[Any], object]] = {
     "key_file": str,
     "lease": float,
     "name": str,
+    "store_id": str,
     "voters": int,
     "zone": str,
 }

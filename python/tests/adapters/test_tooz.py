@@ -81,6 +81,12 @@ def test_the_coordinators_of_a_process_share_a_member(store):
     assert set(store.view().addresses) <= set(before)
 
 
+def test_store_id_is_passed_to_the_join(store):
+    url = f"rgroups:///{store.cluster}?store_id=shop"
+    with pytest.raises(tooz.ToozError, match="expected a store id"):
+        coordination.get_coordinator(url, b"member").start()
+
+
 def test_a_forked_child_joins_again(store):
     coordinator = start(store, b"parent")
     child = multiprocessing.get_context("fork").Process(

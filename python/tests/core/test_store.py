@@ -34,6 +34,25 @@ async def test_advice_names_python_arguments(cluster: Cluster) -> None:
         await channel.counter("orders", timeout=0.2).get()
 
 
+async def test_store_id_selects_the_store(cluster: Cluster) -> None:
+    voter = await cluster.join(**cluster.voter)
+    await voter.counter("orders", timeout=PATIENCE).increment()
+    assert voter.store_id is not None
+    client = await cluster.join(store_id=voter.store_id)
+    assert await client.counter("orders", timeout=PATIENCE).get() == 1
+
+
+async def test_pinned_replica_founds_no_store(cluster: Cluster) -> None:
+    channel = await cluster.join(**cluster.voter, store_id="6640f1c2a9b3e-5f0c21d7")
+    with pytest.raises(rgroups.StoreTimeoutError):
+        await channel.counter("orders", timeout=1).increment()
+
+
+async def test_invalid_store_id_is_rejected(cluster: Cluster) -> None:
+    with pytest.raises(rgroups.ConfigError, match='store_id is "shop": expected a store id'):
+        await cluster.join(store_id="shop")
+
+
 async def test_counter_operations(cluster: Cluster) -> None:
     counter = (await cluster.join(**cluster.voter)).counter("orders", initial=10, timeout=PATIENCE)
     values = await asyncio.gather(*(counter.increment() for _ in range(100)))
