@@ -6,7 +6,7 @@ use super::timeline::{self, Change, Removed};
 use super::topics::{self, Topic};
 use crate::failure::Failure;
 use crate::{output, store_terms};
-use rgroups::{Address, Directions, MemberReport, ObservedView, StoreReport};
+use rgroups::{Address, Availability, Directions, MemberReport, ObservedView, StoreReport};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -189,6 +189,7 @@ impl Snapshot {
                 .into_iter()
                 .chain(problems(&members))
                 .chain(store_conflict(views))
+                .chain(lasting_shortage(views))
                 .chain(shards.iter().filter_map(|set| set.problem(&members)))
                 .collect(),
             groups,
@@ -232,6 +233,33 @@ fn store_conflict(views: &[ObservedView]) -> Option<String> {
         .then(|| "Several stores are in conflict (RG0940): see `rgroups store status`".into())
 }
 
+/// Returns the problem that the store has lacked voters for longer than a restart normally takes.
+fn lasting_shortage(views: &[ObservedView]) -> Option<String> {
+    let is_lasting = |report: &&MemberReport| report.store.is_some_and(|s| s.has_lasting_shortage);
+    let shortage = reports(views).filter(is_lasting).find_map(describe_shortage)?;
+    Some(format!("The store is degraded (RG0921): {shortage}"))
+}
+
+/// Says which voters an available store lacks, and what that risks. Returns `None` if it has all.
+fn describe_shortage(report: &MemberReport) -> Option<String> {
+    let store = report.store?;
+    if store.availability != Availability::Available
+        || store.reachable_voters >= store.target_voters
+    {
+        return None;
+    }
+    let mut text = match report.missing_voters.as_slice() {
+        [] => format!("it has {} of {} voters", store.reachable_voters, store.target_voters),
+        [name] => format!("voter {name} is missing"),
+        names => format!("voters {} are missing", list(names.iter().cloned())),
+    };
+    let majority = store.voters / 2 + 1;
+    if store.reachable_voters <= majority {
+        text.push_str(", and one more failure stops the store");
+    }
+    Some(text)
+}
+
 /// Describes the store, as the best-informed member of the view reports it.
 fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
     let members = observed.view().members().iter();
@@ -259,7 +287,12 @@ fn coordination(observed: &ObservedView, names: &Names) -> Option<String> {
     if let Some(losses @ 1..) = all.iter().map(|(_, s)| s.state_losses).max() {
         parts.push(format!("state losses: {losses} (RG0923)"));
     }
-    Some(parts.join(", "))
+    let mut text = parts.join(", ");
+    if let Some(shortage) = observed.report_of(*reporter).and_then(describe_shortage) {
+        text.push_str("; DEGRADED: ");
+        text.push_str(&shortage);
+    }
+    Some(text)
 }
 
 fn agreement(groups: &[Group], members: &[Member]) -> (Agreement, String) {

@@ -1,10 +1,10 @@
 //! `node --http`, `status`, `evict`, and the access control of the HTTP server.
 
 use crate::RGROUPS;
-use crate::nodes::{LEASE, await_voters};
+use crate::nodes::{LEASE, await_voters, three_nodes};
 use crate::up::Up;
 use rgroups_test_support::http::{await_response, get, get_json, send};
-use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT};
+use rgroups_test_support::{CommandOutput, Net, Proc, TIMEOUT, eventually};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -131,6 +131,26 @@ fn frozen_member_is_evicted_by_name() {
     let text = status(&net, &[]).stdout.join("\n");
     assert!(text.contains("C removed: evicted by admin"), "{text}");
     assert!(text.contains(": available, leader ") && text.contains("voters [A, B]"), "{text}");
+}
+
+#[test]
+fn status_names_a_missing_voter_and_fails_if_that_lasts() {
+    let net = Net::udp(RGROUPS);
+    let [_first, _second, mut third] = three_nodes(&net);
+    let text = || status(&net, &[]).stdout.join("\n");
+    let is_complete = || {
+        let text = text();
+        text.contains("3 of 3 reachable") && !text.contains("DEGRADED")
+    };
+    assert!(eventually(TIMEOUT, is_complete), "{}", text());
+
+    third.kill();
+    let shortage = "voter N3 is missing, and one more failure stops the store";
+    let note = format!("; DEGRADED: {shortage}");
+    assert!(eventually(TIMEOUT, || text().contains(&note)), "{}", text());
+    let problem = format!("! The store is degraded (RG0921): {shortage}");
+    assert!(eventually(TIMEOUT * 2, || text().contains(&problem)), "{}", text());
+    assert_eq!(status(&net, &[]).code, Some(6));
 }
 
 #[test]

@@ -25,6 +25,10 @@ pub struct MemberReport {
     pub not_ready: Vec<NotReady>,
     /// The state of the store; `None` if the member does not use it.
     pub store: Option<StoreReport>,
+    /// The names of the store's voters that this member does not hear from, or whose storage does not
+    /// work.
+    #[serde(skip_serializing_if = "is_default")]
+    pub missing_voters: Vec<String>,
     /// Reliable multicasts, including those of the protocols. A fragment counts as a message.
     pub multicasts: Directions,
     /// Reliable unicasts, counted like `multicasts`.
@@ -135,6 +139,10 @@ pub struct StoreReport {
     pub reachable_voters: u32,
     /// The number of voters that the store keeps.
     pub target_voters: u32,
+    /// Whether the store has lacked voters for at least 15 s, and this member has warned of that as its
+    /// leader.
+    #[serde(default)]
+    pub has_lasting_shortage: bool,
     /// Whether this member is a voter.
     pub is_voter: bool,
     /// Whether this member is a replica without a data directory.

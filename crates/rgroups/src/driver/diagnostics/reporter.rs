@@ -117,6 +117,7 @@ impl Reporter {
             uptime: now.since(Time::ZERO),
             not_ready: conditions.into_iter().filter_map(|(is, why)| is.then_some(why)).collect(),
             store: None,
+            missing_voters: Vec::new(),
             multicasts: both("NAKACK", "num_messages"),
             unicasts: both("UNICAST", "num_msgs"),
             bytes: Directions { sent: stats.bytes_sent, received: stats.bytes_received },

@@ -48,6 +48,11 @@ pub(super) struct VoterWarnings {
 }
 
 impl VoterWarnings {
+    /// Returns whether a shortage of voters has been reported, and still lasts.
+    pub(super) fn has_reported_shortage(&self) -> bool {
+        matches!(self.shortage, Condition::Reported)
+    }
+
     pub(super) fn check(&mut self, shared: &Shared, status: &StoreStatus) {
         let now = shared.clock.now();
         let is_leader = status.leader == Some(shared.local);

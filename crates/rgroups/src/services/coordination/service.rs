@@ -399,11 +399,15 @@ impl Service for StoreService {
 
     fn report(&self, shared: &Shared, report: &mut MemberReport) {
         let (status, metrics) = (self.status(), self.store.metrics());
+        let has_lasting_shortage = self.host.state.borrow().voter_warnings.has_reported_shortage();
+        let missing = status.voters.iter().filter(|voter| !voter.is_reachable);
+        report.missing_voters = missing.map(|voter| voter.name.clone()).collect();
         report.store = Some(StoreReport {
             availability: status.availability,
             voters: status.voters.len() as u32,
             reachable_voters: status.reachable_voters(),
             target_voters: status.target_voters,
+            has_lasting_shortage,
             is_voter: status.role == StoreRole::Voter,
             is_in_memory: self.is_in_memory,
             is_leader: status.leader == Some(shared.local),
