@@ -6,7 +6,8 @@ use crate::failure::Failure;
 use crate::output;
 use clap::ValueEnum;
 use rgroups::{
-    Address, LockHolder, LockStatus, StoreBackup, StoreObject, StoreObjectKind, StoreObjectState,
+    Address, Channel, LockHolder, LockStatus, StoreBackup, StoreObject, StoreObjectKind,
+    StoreObjectState,
 };
 use serde_json::{Value, json};
 use std::path::Path;
@@ -39,7 +40,7 @@ pub(super) async fn list(
             loop {
                 let page = objects.list_page(PAGE_LIMIT, cursor.as_ref()).await?;
                 for object in &page.items {
-                    print_object(kind, object, &|member| output::name(ch, member), json);
+                    print_object(kind, object, &|member| holder_name(ch, member, json), json);
                 }
                 cursor = page.next;
                 if cursor.is_none() {
@@ -50,6 +51,13 @@ pub(super) async fn list(
         Ok(0)
     })
     .await
+}
+
+/// Returns the name of a lock's holder. A holder that has crashed keeps its locks until its lease ends,
+/// and this command knows only its address.
+fn holder_name(ch: &Channel, member: Address, json: bool) -> String {
+    let name = output::name(ch, member);
+    if json || ch.view().contains(member) { name } else { format!("former member {name}") }
 }
 
 /// Verifies a backup and prints its summary, and with `lists_objects` its maps and counters.

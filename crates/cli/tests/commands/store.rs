@@ -239,6 +239,20 @@ fn objects_are_listed_as_text_and_json() {
     }
 }
 
+#[test]
+fn crashed_holder_is_listed_as_a_former_member() {
+    let net = Net::udp(RGROUPS);
+    let mut voter = net.start("node", "N", &["--voters=1", "--lease=20s"]);
+    await_voters(&mut voter, &["N"]);
+    let args = ["l", "--lease=20s", "--", "sleep", "120"];
+    let mut holder = net.start_subcommand(&["lock", "run"], "L", &args);
+    let list: Vec<&str> = ["store", "list", "demo"].into_iter().chain(net.options()).collect();
+    let shows = |text: &str| RGROUPS.run(&list).stdout.iter().any(|line| line.contains(text));
+    assert!(eventually(TIMEOUT * 2, || shows("held by L for ")));
+    holder.kill();
+    assert!(eventually(TIMEOUT, || shows("held by former member ")));
+}
+
 /// Returns a `store` command with JSON output whose file is `-`.
 fn piped(net: &Net, action: &str) -> Command {
     let mut command = Command::new(RGROUPS.path);
@@ -321,6 +335,7 @@ fn recover_continues_from_the_surviving_copy() {
     for missing in ["N2", "N3"] {
         assert_fails(&refused, 1, "RG0921", missing);
     }
+    assert_fails(&refused, 1, "RG0921", "); wait for the missing voters");
 
     let recovered = store(&net, "recover", &[]);
     assert_eq!(recovered.object("recover")["member"], "N1");

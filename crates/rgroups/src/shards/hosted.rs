@@ -85,7 +85,7 @@ impl<S> HostedShards<S> {
         self.warn(
             "RG0915",
             index,
-            &format!("lost it, and its changes since the last save: {loss}"),
+            &format!("lost it, and any changes since the last save: {loss}"),
         );
     }
 

@@ -857,8 +857,9 @@ pub const ALL: &[Code] = &[
         "RG0921",
         None,
         "the store is not founded, has no reachable majority of its voters, or has too few voters",
-        "start the missing replicas (`rgroups node CLUSTER --voters N`) or repair the network; if \
-         a majority is lost for good, run `rgroups store recover`",
+        "wait for replicas that are restarting, start the missing ones (`rgroups node CLUSTER \
+         --voters N`) or repair the network; only if a majority is lost for good, run \
+         `rgroups store recover`",
     ),
     code(
         "RG0922",

@@ -254,8 +254,9 @@ impl StoreStatus {
                     );
                 }
                 f.write_str(
-                    "; restart the missing voters or repair the network, or run `rgroups store \
-                     recover` if their data is lost for good",
+                    "; wait for the missing voters if they are restarting, or else start them or \
+                     repair the network; only if their data is lost for good, run \
+                     `rgroups store recover`",
                 )
             }
             Availability::Synchronizing if self.voters.is_empty() => {
