@@ -239,6 +239,20 @@ fn objects_are_listed_as_text_and_json() {
     }
 }
 
+#[test]
+fn crashed_holder_is_listed_as_a_former_member() {
+    let net = Net::udp(RGROUPS);
+    let mut voter = net.start("node", "N", &["--voters=1", "--lease=20s"]);
+    await_voters(&mut voter, &["N"]);
+    let args = ["l", "--lease=20s", "--", "sleep", "120"];
+    let mut holder = net.start_subcommand(&["lock", "run"], "L", &args);
+    let list: Vec<&str> = ["store", "list", "demo"].into_iter().chain(net.options()).collect();
+    let shows = |text: &str| RGROUPS.run(&list).stdout.iter().any(|line| line.contains(text));
+    assert!(eventually(TIMEOUT * 2, || shows("held by L for ")));
+    holder.kill();
+    assert!(eventually(TIMEOUT, || shows("held by former member ")));
+}
+
 /// Returns a `store` command with JSON output whose file is `-`.
 fn piped(net: &Net, action: &str) -> Command {
     let mut command = Command::new(RGROUPS.path);
@@ -321,6 +335,7 @@ fn recover_continues_from_the_surviving_copy() {
     for missing in ["N2", "N3"] {
         assert_fails(&refused, 1, "RG0921", missing);
     }
+    assert_fails(&refused, 1, "RG0921", "); wait for the missing voters");
 
     let recovered = store(&net, "recover", &[]);
     assert_eq!(recovered.object("recover")["member"], "N1");
@@ -428,4 +443,27 @@ fn locked_foreign_and_corrupt_directories_are_refused() {
         fs::write(entry.unwrap().path(), [0x55; 8192]).unwrap();
     }
     assert_refused("demo", "corrupt");
+}
+
+#[test]
+fn variable_pins_a_node_unless_it_is_empty_or_overridden() {
+    let (net, dir) = (Net::udp(RGROUPS), TempDir::new("variable"));
+    let data = dir.path("data");
+    let start = |pin: &str, extra_args: &[&str]| {
+        let mut args = vec!["--json", "node", "demo", "-n", "N", "--voters=1", LEASE];
+        args.extend(["--data-dir", data.as_str()]);
+        args.extend(net.options());
+        args.extend_from_slice(extra_args);
+        RGROUPS.start_with_env(&args, &[("RGROUPS_STORE_ID", pin)])
+    };
+    let mut founder = start("", &[]);
+    let id = await_voters(&mut founder, &["N"])["id"].as_str().expect("an id").to_owned();
+    put_colour(&net, "blue");
+    drop(founder);
+
+    let other = "6640f1c2a9b3e-5f0c21d7";
+    assert_fails(&start(other, &[]).wait(TIMEOUT), 4, "RG0922", other);
+    assert_fails(&start("shop", &[]).wait(TIMEOUT), 4, "RG0922", "RGROUPS_STORE_ID");
+    let mut overridden = start(other, &["--store-id", id.as_str()]);
+    assert_eq!(await_voters(&mut overridden, &["N"])["id"], id.as_str());
 }
