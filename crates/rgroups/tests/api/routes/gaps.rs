@@ -100,8 +100,9 @@ fn decode_error_fails_a_synchronous_publish_and_a_flush() {
 
 #[test]
 fn drop_oldest_keeps_no_more_bytes_than_the_inbound_limit() {
-    const COUNT: usize = 100;
-    const KEPT: usize = 10;
+    const COUNT: usize = 1_000;
+    // Messages that arrive together are dropped together, so the limit must exceed one batch.
+    const KEPT: usize = 200;
     simulate_topics(async |net| {
         let [a, b] = pair(&net, |builder| builder.inbound_limit(KEPT * SIZE)).await;
         let subscription = b.topic::<String>("t").subscribe().await;
