@@ -26,8 +26,7 @@ type AckList = SmallVec<[PendingAck; 1]>;
 /// acknowledgements, and makes its synchronous messages share their failures.
 const MAX_SEGMENTS: usize = 131_072;
 
-/// Maximum number of failures whose position a segment keeps. An older one counts as preceding every
-/// acknowledgement.
+/// Maximum number of failures whose position a segment keeps. Beyond it, the two oldest are combined.
 const MAX_FAILURES: usize = 1_024;
 
 /// The number of lanes below which idle ones are not removed.
@@ -94,7 +93,7 @@ struct Segment {
     unconsumed: u64,
     result: SegmentResult,
     /// The listed messages that have failed, and that no acknowledgement has reported.
-    failures: VecDeque<Listed>,
+    failures: VecDeque<Failure>,
     /// The acknowledgements that wait for this segment to be consumed, in the order of their messages.
     pending: AckList,
     /// Whether the next message may be counted here regardless of its seqno.
@@ -107,6 +106,14 @@ struct Segment {
     /// Whether the segment also counts such a message with a higher seqno than a synchronous
     /// message, because that later message arrived first.
     overtaken: bool,
+}
+
+/// The failure of a listed message.
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    message: Listed,
+    /// Whether it also stands for earlier ones, which any acknowledgement may cover.
+    is_combined: bool,
 }
 
 impl Segment {
@@ -137,24 +144,30 @@ impl Segment {
     fn record_listed(&mut self, lane: Lane, message: Listed, consumed: &Consumed) {
         let is_failed = consumed.disposition == Disposition::Failed;
         if is_failed {
-            self.add_failure(message);
+            self.add_failure(Failure { message, is_combined: false });
         }
         if let Some(id) = message.ack_id {
-            if let Some(pending) = self.pending.iter_mut().find(|pending| pending.id == id) {
-                pending.own = Some(consumed.disposition);
+            // The ids are sorted, unless a message has overtaken another at its sender.
+            let sorted = self.pending.binary_search_by_key(&id, |pending| pending.id).ok();
+            if let Some(at) = sorted.or_else(|| self.pending.iter().position(|p| p.id == id)) {
+                self.pending[at].own = Some(consumed.disposition);
             }
         } else if !is_failed {
             self.record_counted(lane, consumed);
         }
     }
 
-    fn add_failure(&mut self, message: Listed) {
-        if self.failures.len() == MAX_FAILURES {
-            self.failures.pop_front();
-            self.result.has_earlier_failure = true;
-            self.overtaken = true;
+    fn add_failure(&mut self, failure: Failure) {
+        self.failures.push_back(failure);
+        if self.failures.len() > MAX_FAILURES
+            && let Some(oldest) = self.failures.pop_front()
+            && let Some(next) = self.failures.front_mut()
+        {
+            if oldest.message.position.follows(&next.message.position) {
+                next.message = oldest.message;
+            }
+            next.is_combined = true;
         }
-        self.failures.push_back(message);
     }
 
     /// Moves the pending acknowledgements to `due`, with their results. The failures that follow all of
@@ -166,9 +179,9 @@ impl Segment {
         let mut has_earlier_failure = counted.has_earlier_failure;
         for pending in self.pending.drain(..) {
             self.failures.retain(|failed| {
-                let is_own = failed.ack_id == Some(pending.id);
-                let is_later = failed.position.follows(&pending.position);
-                has_earlier_failure |= !is_own && !is_later;
+                let is_own = failed.message.ack_id == Some(pending.id);
+                let is_later = failed.message.position.follows(&pending.position);
+                has_earlier_failure |= failed.is_combined || !is_own && !is_later;
                 is_later
             });
             let disposition = match pending.own {
