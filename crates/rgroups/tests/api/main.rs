@@ -38,6 +38,7 @@ mod overload;
 mod panics;
 mod payloads;
 mod prometheus;
+mod promises;
 mod random_batches;
 mod random_calls;
 mod random_faults;
