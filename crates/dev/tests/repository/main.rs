@@ -3,6 +3,7 @@
 mod ignored;
 mod imports;
 mod layout;
+mod promises;
 mod quotes;
 mod references;
 
