@@ -66,6 +66,10 @@ def _restore(kind: type[Error], args: tuple[object, ...]) -> Error:
     return error
 
 
+class FunctionKindError(TypeError):
+    """A ``def`` function was passed in place of an ``async def`` function, or the reverse."""
+
+
 class ConfigError(Error, ValueError):
     """A setting is invalid."""
 
@@ -110,7 +114,7 @@ class UnacknowledgedError(PublishError):
     """
 
     def __init__(self, message: str, outcome: Outcome) -> None:
-        super().__init__(message, may_have_applied=True)
+        super().__init__(message, "RG0433", may_have_applied=True)
         self.outcome = outcome
 
 
@@ -128,11 +132,6 @@ class GapError(Error):
 
 class RpcError(Error):
     """A call failed."""
-
-    @property
-    def may_have_run(self) -> bool:
-        """Whether the handler has run or may have. The same as ``may_have_applied``."""
-        return self.may_have_applied
 
 
 class RpcTimeoutError(RpcError, TimeoutError):

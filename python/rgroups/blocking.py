@@ -13,7 +13,7 @@ from ._blocking.channel import Channel, join
 from ._blocking.counter import Counter
 from ._blocking.election import Campaign, Election
 from ._blocking.lock import Lock, LockGuard
-from ._blocking.map import HeldEntry, Map
+from ._blocking.map import EntryGuard, Map
 from ._blocking.stream import Stream
 from ._blocking.subscription import Subscription
 from ._blocking.topic import Topic
@@ -62,6 +62,7 @@ from ._types import (
     Responses,
     Versioned,
     View,
+    WriteOutcome,
 )
 
 __all__ = [
@@ -78,6 +79,7 @@ __all__ = [
     "DropOldest",
     "Election",
     "EncodeError",
+    "EntryGuard",
     "EntryRemoved",
     "EntrySet",
     "Error",
@@ -86,7 +88,6 @@ __all__ = [
     "GapError",
     "HandlerError",
     "Health",
-    "HeldEntry",
     "JoinError",
     "Leader",
     "Listing",
@@ -118,6 +119,7 @@ __all__ = [
     "Versioned",
     "View",
     "WaitTimeoutError",
+    "WriteOutcome",
     "close_all",
     "join",
     "method",

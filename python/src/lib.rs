@@ -66,7 +66,6 @@ fn run_command(py: Python<'_>, launcher: Vec<OsString>, arguments: Vec<OsString>
 // The GIL keeps `fork` and other Python threads out of the calls into this module.
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    fork::count_forks()?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("PENDING", operation::pending(module.py()))?;
     module.add_class::<address::Address>()?;
@@ -77,7 +76,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<flag::Flag>()?;
     module.add_class::<guard::Guard>()?;
     module.add_class::<lock::Lock>()?;
-    module.add_class::<map::HeldEntry>()?;
+    module.add_class::<map::EntryGuard>()?;
     module.add_class::<map::Map>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<requests::Request>()?;

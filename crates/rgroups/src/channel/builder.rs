@@ -7,14 +7,15 @@ use crate::channel::events::Events;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
-use crate::driver::address_check::AddressCheck;
+use crate::driver::command_queue::size_limits::SizeLimits;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
+use crate::driver::diagnostics::address_check::AddressCheck;
+use crate::driver::runners::thread;
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
-use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
-use crate::driver::{Budget, Member, Providers, thread};
+use crate::driver::{Budget, Member, Providers};
 use crate::log::log;
 use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
@@ -67,7 +68,7 @@ impl Driver {
         let lender = match (self, tasks) {
             #[cfg(unix)]
             (Driver::Tokio, Spawner::Runtime(runtime)) => {
-                crate::driver::task::spawn(&member, runtime)
+                crate::driver::runners::task::spawn(&member, runtime)
             }
             _ => None,
         };
@@ -281,6 +282,9 @@ impl ChannelBuilder {
     /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB
     /// plus the configured credits or window sizes. Drops are counted in
     /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
+    ///
+    /// The same number of bytes limits each subscription with
+    /// [`Overflow::DropOldest`](crate::topic::Overflow::DropOldest).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
         self

@@ -68,7 +68,10 @@ fn did_you_mean(s: &Option<String>) -> String {
     s.as_ref().map(|s| format!(" (did you mean {s:?}?)")).unwrap_or_default()
 }
 
-readable_debug!(ConfigError);
+readable_debug!(
+    ConfigError:
+    UnknownProtocol, UnknownAttribute, BadValue, Stack, File, Unprotected, KeyFile
+);
 
 impl Diagnose for ConfigError {
     fn code(&self) -> &'static str {
@@ -186,7 +189,11 @@ pub enum ConnectError {
     Closed,
 }
 
-readable_debug!(ConnectError);
+readable_debug!(
+    ConnectError:
+    Config, NoAddress, Bind, System, ClusterName, Join, Store, StackMismatch, Metadata, Hook, State,
+    Closed
+);
 
 impl Diagnose for ConnectError {
     fn code(&self) -> &'static str {
@@ -341,17 +348,21 @@ pub enum SendError {
         /// The members whose credit is exhausted. May include this member.
         by: Vec<Address>,
     },
-    /// The sending task reads a stream whose unread messages hold the credit that the send needs,
-    /// directly or through other members, and the reply reserve is used up. This takes receive loops
-    /// that send more than they read. No part of the message was sent.
-    #[error("message was not sent because of a deadlock: {cycle}")]
-    Deadlock {
-        /// The readers that wait for each other, with their routes and members.
-        cycle: String,
-    },
 }
 
-readable_debug!(SendError);
+readable_debug!(
+    SendError:
+    Closed, NoQuorum, NotMember, InvalidReceivers, TooLarge, Unacknowledged, Encode, NoRsvp,
+    Dropped, NoService, TooManyRequests, SlowMember, Deadlock
+);
+
+impl SendError {
+    /// Returns whether the message may be delivered despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unacknowledged { .. })
+    }
+}
 
 impl Diagnose for SendError {
     fn code(&self) -> &'static str {
@@ -367,7 +378,6 @@ impl Diagnose for SendError {
             SendError::Dropped | SendError::NoService(_) => "RG0436",
             SendError::TooManyRequests { .. } => "RG0801",
             SendError::SlowMember { .. } => "RG0417",
-            SendError::Deadlock { .. } => "RG0446",
         }
     }
 
@@ -397,7 +407,7 @@ pub enum TrySendError {
          split".to_owned(),
         |a| format!("flow control is waiting for {} to process earlier messages", Named(a)),
     ))]
-    NoCredits {
+    Full {
         /// The member whose credit is exhausted, if known.
         blocked_on: Option<Address>,
         /// The unsent message.
@@ -408,19 +418,19 @@ pub enum TrySendError {
     Other(#[from] SendError),
 }
 
-readable_debug!(TrySendError);
+readable_debug!(TrySendError: Full, Other);
 
 impl Diagnose for TrySendError {
     fn code(&self) -> &'static str {
         match self {
-            TrySendError::NoCredits { .. } => "RG0410",
+            TrySendError::Full { .. } => "RG0410",
             TrySendError::Other(e) => e.code(),
         }
     }
 
     fn hint(&self) -> Option<String> {
         match self {
-            TrySendError::NoCredits { .. } => {
+            TrySendError::Full { .. } => {
                 Some("use send to wait for credit, or drop the message".into())
             }
             TrySendError::Other(e) => e.hint(),
@@ -471,7 +481,7 @@ pub enum CloseError {
     },
 }
 
-readable_debug!(CloseError);
+readable_debug!(CloseError: Unconfirmed, Abandoned, Failed, Undelivered, Unconsumed);
 
 impl Diagnose for CloseError {
     fn code(&self) -> &'static str {
@@ -512,7 +522,7 @@ pub enum ObserveError {
     Closed,
 }
 
-readable_debug!(ObserveError);
+readable_debug!(ObserveError: NoMembers, LookupFailed, Closed);
 
 impl Diagnose for ObserveError {
     fn code(&self) -> &'static str {

@@ -8,6 +8,7 @@ mod gate;
 mod replies;
 mod request;
 mod route_windows;
+pub(crate) mod size_limits;
 
 pub(crate) use self::direct_windows::DirectWindows;
 pub(crate) use self::gate::{Gate, Path};
@@ -16,9 +17,9 @@ pub(crate) use self::request::{Charge, Request, Verdict, Waiter};
 pub(crate) use self::route_windows::{Dest, RouteWindows};
 
 use self::gate::Parked;
-use super::lender::Lender;
-use super::send_counts::SendCounts;
-use super::task_id::TaskId;
+use super::app_tasks::send_counts::SendCounts;
+use super::app_tasks::task_id::TaskId;
+use super::runners::lender::Lender;
 use crate::Address;
 #[cfg(test)]
 use crate::driver::mutant::Mutant;
@@ -325,17 +326,10 @@ impl CommandQueue {
         } else if state.gate.holds_direct(route, dest) {
             Err(state.gate.blockers(route, dest, cost).first().copied())
         } else {
-            let admitted = state.direct_windows.admit(route, dest, cost, effort == Effort::Try);
-            if admitted.is_err_and(|refusal| refusal.is_outdated) {
-                state.requests.push_back(Request::UpdateWindow(route.clone(), dest));
-            }
-            admitted.map_err(|refusal| refusal.limited_by)
+            state.direct_windows.admit(route, dest, cost, effort != Effort::Try)
         };
         if fits.is_err() {
             if !state.gate.take_from_reserve(dest, cost, effort) {
-                if let Some(Request::UpdateWindow(..)) = state.requests.back() {
-                    self.notify(state, Caller::OnlyQueues);
-                }
                 return fits;
             }
             state.direct_windows.exceed(route, dest, cost);
@@ -347,8 +341,8 @@ impl CommandQueue {
         Ok(())
     }
 
-    pub(super) fn with_direct_windows(&self, change: impl FnOnce(&mut DirectWindows)) {
-        change(&mut self.lock().direct_windows);
+    pub(super) fn with_direct_windows<R>(&self, change: impl FnOnce(&mut DirectWindows) -> R) -> R {
+        change(&mut self.lock().direct_windows)
     }
 
     /// Returns a new operation id.

@@ -1,7 +1,7 @@
 //! Tests members that only their tokio task runs. No thread stands by to take a member back, so a
 //! stalled runtime does not change who runs it.
 
-use crate::driver::task;
+use crate::driver::runners::task;
 use crate::rpc::CallOptions;
 use crate::{Channel, Config, Pump};
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ async fn concurrent_calls_share_packets() {
         callers.spawn(async move {
             for _ in 0..CALLS {
                 let responses = client.call_bytes(to, "echo", "x", CallOptions::default()).await;
-                responses.expect("is sent").all_ok().expect("succeeds");
+                responses.expect("is sent").require_all().expect("succeeds");
             }
         });
     }

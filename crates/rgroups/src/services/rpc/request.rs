@@ -19,10 +19,10 @@ use super::dispatcher::Dispatcher;
 use super::queue::Deadline;
 use super::scheduler::{Demand, Refusal, ReplyControl, Slots};
 use super::service::{Handler, error};
+use crate::driver::app_tasks::work::Job;
 use crate::driver::command_queue::{self, Request};
 use crate::driver::delivery::{Delivery, ExemptCharge, Item, Queued, Uncharged};
 use crate::driver::runtime::Task;
-use crate::driver::work::Job;
 use crate::{Address, Channel, Flags, Headers, ObjectValue, Receipt};
 
 /// The most bytes of running requests per method whose credit has been returned.
@@ -225,7 +225,7 @@ async fn run(
     let headers = headers.ok_or(Failure::Unreadable)?;
     let span = tracing::info_span!(parent: None, "rpc", method = dispatcher.inbox.route.name(), caller = shared.label(from));
     headers.set_parent_of(&span);
-    let caller = Caller { from, waits, headers, until, clock, channel };
+    let caller = Caller { source: from, waits, headers, until, clock, channel };
     let outcome = span.in_scope(|| match (&**dispatcher.handler, invocation) {
         (Handler::Bytes(h), Invocation::Bytes { args, .. }) => Ok(h(caller, args)),
         (Handler::Values(h), Invocation::Values(call)) => {
