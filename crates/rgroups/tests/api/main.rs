@@ -39,6 +39,7 @@ mod overload;
 mod panics;
 mod payloads;
 mod prometheus;
+mod promises;
 mod random_batches;
 mod random_calls;
 mod random_faults;
