@@ -94,6 +94,8 @@ pub enum Query<'a> {
     Credits(Pool, &'a Reply<Vec<CreditAccount>>),
     /// The receive and retransmission windows (reliable layers).
     Windows(&'a Reply<Vec<WindowGauge>>),
+    /// The send window for this member, if there is one (reliable unicast).
+    UnicastSendWindow(Uuid, &'a Reply<WindowGauge>),
     /// Whether, at the given time, other members may have installed a merged view that includes
     /// this member and that it has not installed yet (GMS).
     MergeImminent(Time, &'a Reply<bool>),

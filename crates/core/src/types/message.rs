@@ -32,7 +32,7 @@ pub struct Message {
     ///
     /// Going up: the [position](wire::session::Scope::Subscribers) of a direct message, or 0.
     pub serial: u64,
-    /// Going down, from the correlator to ROUTES: the RPC that a direct message belongs to.
+    /// Going down, from the correlator to ROUTES: the RPC that a direct message or a reply belongs to.
     pub call: Option<Box<DirectCall>>,
     /// Going up: the position in total order.
     pub ordered: Option<Box<Ordered>>,
@@ -50,6 +50,8 @@ pub struct DirectCall {
     pub method: RouteHash,
     /// The purpose of the message.
     pub role: CallRole,
+    /// The deadline of a [request](CallRole::Request).
+    pub deadline: Option<super::deadline::Deadline>,
 }
 
 /// The purpose of a message in an RPC.

@@ -226,7 +226,7 @@ impl Inner {
                     attempt
                 }
                 // The last hosts may be waiting for the handler that makes this call.
-                Err(Attempt::NotRun(failure)) if request.depth > 0 => {
+                Err(Attempt::NotRun(failure @ Failure::Shard(ShardError::NoHost { .. }))) => {
                     let holder = Box::pin(self.holders.get(index));
                     match within(&self.channel, remaining, holder).await.flatten() {
                         Some(holder) => Attempt::Redirected(holder, failure),

@@ -10,6 +10,8 @@ use rgroups::{
 use super::placement::Hosts;
 use super::{Layout, ShardError};
 
+/// Followed by the name of the shards, in the metadata of their hosts.
+pub(super) const METADATA_PREFIX: &str = "shards/";
 const COUNT_KEY: &str = "count";
 /// Followed by the host's address in hexadecimal digits. The value is the host's count.
 const HOST_PREFIX: &str = "host/";
@@ -71,7 +73,7 @@ impl Layout {
 
     /// Returns the key under which the metadata of a host has its count.
     pub(super) fn metadata_key(self) -> String {
-        format!("shards/{}", self.name)
+        format!("{METADATA_PREFIX}{}", self.name)
     }
 
     pub(super) fn store_error(self, source: CoordinationError) -> ShardError {

@@ -72,7 +72,7 @@ pub enum ShardError {
         /// The last reason that is known, such as the error of `load`.
         reason: String,
     },
-    /// The owner lost its lease while the handler was running, and cancelled it.
+    /// The owner cancelled the handler, because it had lost its lease or its shutdown had run out of time.
     #[error("{host} lost shard {index} of {name:?} during the call, and cancelled the handler")]
     OwnershipLost {
         /// The name of the shards.

@@ -15,7 +15,9 @@ use serde::de::DeserializeOwned;
 use super::directory::Directory;
 use super::handler::{self, Admission};
 use super::members::Members;
-use super::protocol::{Rejection, Request, carrier, claim_method};
+use super::protocol::{
+    Rejection, Request, activity_method, carrier, claim_method, encode_activity,
+};
 use super::settings::{Settings, TransferError};
 use super::{Layout, Shard, ShardError, Shards, supervisor};
 
@@ -72,7 +74,8 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
     ///
     /// The handlers of one key run one at a time, whatever their methods. The method's
     /// [limit](Method::limit) applies to all keys of this member together. A handler is cancelled if the member
-    /// loses its lease, and otherwise behaves like one of [`ChannelBuilder::serve`]. The method's name must be
+    /// loses its lease, or if a shutdown needs the rest of its time to save the shard. It otherwise behaves like
+    /// one of [`ChannelBuilder::serve`]. The method's name must be
     /// unique on the channel, and it can only be called [by key](super::ShardClient::call).
     pub fn serve<A, T, E, C, F>(
         mut self,
@@ -101,7 +104,7 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
                     method_index,
                     key: request.key,
                     depth: request.depth,
-                    max_wait: caller.remaining() / 2,
+                    remaining: caller.remaining(),
                 };
                 let job = move |state| async move {
                     encode::<T, E, C>(handler(state, caller, key, args).await)
@@ -147,6 +150,7 @@ impl<K: DeserializeOwned + Send + 'static, S: Send + Sync + 'static> ShardHost<K
             builder = add_handler(builder);
         }
         builder = serve_claims(builder, layout, members.clone());
+        builder = serve_activity(builder, layout, members.clone());
         builder.metadata(layout.metadata_key(), layout.count.to_string()).on_join(move |channel| {
             let (settings, members) = (Arc::clone(&settings), members.clone());
             async move {
@@ -170,6 +174,20 @@ fn serve_claims<S: Send + Sync + 'static>(
             hosted.accept_claim(index);
         }
         std::future::ready(Ok(Bytes::new()))
+    })
+}
+
+fn serve_activity<S: Send + Sync + 'static>(
+    builder: ChannelBuilder,
+    layout: Layout,
+    members: Members<S>,
+) -> ChannelBuilder {
+    builder.serve_bytes(&activity_method(layout.name), move |caller, args| {
+        let hosted = members.get(caller.channel());
+        let reply = Cbor::decode(&args).and_then(|is_same_set| {
+            encode_activity(hosted.and_then(|hosted| hosted.activity_for_peer(is_same_set)))
+        });
+        std::future::ready(reply.map_err(|error| error.to_string()))
     })
 }
 

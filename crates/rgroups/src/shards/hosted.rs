@@ -34,6 +34,8 @@ pub(super) struct HostedShards<S> {
     pub(super) saves: Semaphore,
     /// The shards whose changes were lost. The count restarts with the shutdown.
     pub(super) unsaved: AtomicUsize,
+    /// The handlers that were cancelled at the end of the shutdown.
+    pub(super) cancelled: AtomicUsize,
     warnings: Watched<BTreeMap<&'static str, Warnings>>,
 }
 
@@ -56,6 +58,7 @@ impl<S> HostedShards<S> {
             loads: semaphore(settings.transfer_limit),
             saves: semaphore(settings.transfer_limit),
             unsaved: AtomicUsize::new(0),
+            cancelled: AtomicUsize::new(0),
             warnings: Watched::default(),
             channel,
             settings,

@@ -13,6 +13,7 @@ use rgroups::{LockGuard, LockLoss};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::hosted::HostedShards;
+use super::pause::{self, Pauses};
 use super::protocol::claim_method;
 use super::slot::{Assignment, Ownership, Phase, Slot};
 use super::wait::{Watched, until, within};
@@ -104,12 +105,15 @@ impl<S> Owner<S> {
 
         let ownership =
             Arc::new(Ownership { guard: Arc::clone(&guard), state: Arc::clone(&state) });
-        self.enter(Phase::Serving(Arc::clone(&ownership)));
-        let _outgoing_permit = self.wait_for_handover(&guard).await;
+        let _outgoing_permit = loop {
+            self.enter(Phase::Serving(Arc::clone(&ownership)));
+            let permit = self.wait_for_handover(&guard).await;
+            if self.wait_for_handlers(&ownership).await {
+                break permit;
+            }
+        };
+        drop(ownership);
 
-        self.enter(Phase::Releasing(ownership));
-        // A loss of the lease cancels the handlers.
-        self.slot().wait_until(|slot| slot.running.is_empty()).await;
         let (retry_until, mut backoff) = (channel.uptime() + SAVE_RETRY_TIME, MIN_BACKOFF);
         loop {
             let save = || (settings.save)(shard.clone(), Arc::clone(&state));
@@ -151,7 +155,7 @@ impl<S> Owner<S> {
     async fn wait_for_handover(&self, guard: &LockGuard) -> Option<SemaphorePermit<'_>> {
         // The supervisor looks for lost leases, which spares each shard a timer.
         let is_urgent =
-            |slot: &Slot<S>| slot.assignment == Assignment::Revoked || guard.is_lost().is_some();
+            |slot: &Slot<S>| slot.assignment >= Assignment::Revoked || guard.is_lost().is_some();
         let is_claimed = |slot: &Slot<S>| slot.assignment == Assignment::Claimed;
         loop {
             self.slot().wait_until(|slot| is_urgent(slot) || is_claimed(slot)).await;
@@ -162,6 +166,36 @@ impl<S> Owner<S> {
             if is_urgent(&self.slot().lock()) {
                 return None;
             }
+        }
+    }
+
+    /// Waits until no handler runs, and no further one can start. Returns false instead if a pause has ended
+    /// without that, and the shard need no longer move. A loss of the lease cancels the handlers.
+    async fn wait_for_handlers(&self, ownership: &Arc<Ownership<S>>) -> bool {
+        let channel = &self.hosted.channel;
+        let mut pauses = Pauses::new(self.index.into());
+        let mut was_paused = false;
+        loop {
+            let now = channel.uptime();
+            let (activity, held_until, is_assigned) = {
+                let mut slot = self.slot().lock();
+                (slot.activity(now), slot.held_until.take(), slot.is_assigned())
+            };
+            let is_paused = match activity {
+                None if was_paused => return true,
+                None => true,
+                Some(activity) => pauses.update(activity, held_until, now),
+            };
+            if !is_paused && is_assigned && ownership.guard.is_lost().is_none() {
+                return false;
+            }
+            if is_paused != was_paused {
+                let phase = if is_paused { Phase::Releasing } else { Phase::Resumed };
+                self.enter(phase(Arc::clone(ownership)));
+                was_paused = is_paused;
+            }
+            let idle = self.slot().wait_until(|slot| slot.running.is_empty());
+            within(channel, pause::CHECK_INTERVAL, idle).await;
         }
     }
 

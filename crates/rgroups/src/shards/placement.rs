@@ -3,7 +3,7 @@
 use rgroups::Address;
 
 /// The finalizer of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014).
-fn mix(mut bits: u64) -> u64 {
+pub(super) fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)
@@ -31,6 +31,10 @@ impl Hosts {
     pub(super) fn new(hosts: impl IntoIterator<Item = Address>) -> Self {
         let with_hash = |host: Address| (host, fnv1a(&host.to_bits().to_be_bytes()));
         Self(hosts.into_iter().map(with_hash).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn has_other_than(&self, member: Address) -> bool {

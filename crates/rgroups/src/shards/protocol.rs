@@ -1,10 +1,14 @@
 //! The RPCs of shards (docs/reference/wire-format.md).
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use rgroups::codec::{Cbor, Codec, CodecError};
 use rgroups::rpc::Method;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Layout;
+use super::pause::Activity;
 
 /// The argument of a call by key.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -50,7 +54,7 @@ pub(super) enum Rejection {
     Overloaded,
     /// The host has this other number of shards. The handler has not started.
     Count(u32),
-    /// The handler was cancelled, because the host has lost the shard.
+    /// The handler was cancelled, because the host has lost the shard or had to save it.
     Lost,
 }
 
@@ -58,6 +62,26 @@ pub(super) enum Rejection {
 /// shard's index in CBOR.
 pub(super) fn claim_method(layout: Layout) -> String {
     format!("rgroups.shards.claim/{}", layout.name)
+}
+
+/// Returns the name of the RPC by which a [last host](super::last_hosts) asks a host of the shards `name` for its
+/// activity. The argument is whether both host the same set, in CBOR.
+pub(super) fn activity_method(name: &str) -> String {
+    format!("rgroups.shards.activity/{name}")
+}
+
+/// Encodes the result of the [`activity_method`]. Times are in milliseconds.
+pub(super) fn encode_activity(activity: Option<Activity>) -> Result<Bytes, CodecError> {
+    let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+    let fields = activity.map(|a| (a.least_depth, millis(a.age), millis(a.remaining)));
+    Ok(Cbor::encode(&fields)?.into())
+}
+
+/// Returns `None` if the host is idle, or the result is malformed.
+pub(super) fn decode_activity(result: &Bytes) -> Option<Activity> {
+    let (least_depth, age, remaining) = Cbor::decode::<Option<(u32, u32, u32)>>(result).ok()??;
+    let time = |millis: u32| Duration::from_millis(millis.into());
+    Some(Activity { least_depth, age: time(age), remaining: time(remaining) })
 }
 
 /// Returns the RPC that carries the calls of `method`, and has its name. It has no limit, because requests that wait for a shard or for their key
@@ -70,7 +94,16 @@ pub(super) fn carrier<A, T, E, C>(method: Method<A, T, E, C>) -> Method<Request,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups::codec::{Cbor, Codec};
+
+    #[test]
+    fn activity_matches_its_vectors() {
+        let [age, remaining] = [2, 300].map(Duration::from_millis);
+        let busy = Some(Activity { least_depth: 1, age, remaining });
+        for (activity, vector) in [(None, &b"\xf6"[..]), (busy, b"\x83\x01\x02\x19\x01\x2c")] {
+            assert_eq!(encode_activity(activity).unwrap(), vector);
+            assert_eq!(decode_activity(&Bytes::from_static(vector)), activity);
+        }
+    }
 
     #[test]
     fn messages_match_their_vectors() {

@@ -22,6 +22,9 @@ use super::{ShardError, final_save};
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause before the member tries again to become a host.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The most time for which the idle shards of a suspended directory wait for the handlers of others. The voter
+/// that has suspended it is shutting down, and waits for the saves.
+const SUSPENSION_GRACE: Duration = Duration::from_secs(3);
 
 pub(super) fn start<S: Send + Sync + 'static>(
     channel: Channel,
@@ -35,8 +38,13 @@ pub(super) fn start<S: Send + Sync + 'static>(
         let _registration = registration;
         until(hosted.check_periodically(), hosted.host_until_shutdown(drain_guard)).await;
         let (unsaved, name) = (hosted.unsaved.load(Ordering::Relaxed), hosted.settings.layout.name);
+        let cancelled = hosted.cancelled.load(Ordering::Relaxed);
         if unsaved > 0 {
             shutdown_guard.fail(format!("{unsaved} shards of {name:?} were not saved"));
+        } else if cancelled > 0 {
+            shutdown_guard.fail(format!(
+                "{cancelled} handlers of {name:?} were cancelled so that their shards could be saved"
+            ));
         }
     });
 }
@@ -62,13 +70,24 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
     /// Makes the handovers of a shutdown wait for less as its time runs out, because saving the shards is more
     /// important than serving them. Never returns.
     async fn escalate(&self, until_drain: Duration) {
+        let began = self.channel.uptime();
         let orderly = async {
             within(&self.channel, until_drain / 2, self.store_unavailable()).await;
             self.give_up_all(Assignment::Claimed);
             self.channel.draining().await;
         };
-        until(self.no_successor(), orderly).await;
+        if until(self.no_successor(), orderly).await.is_none() {
+            let remaining = (until_drain / 2).saturating_sub(self.channel.uptime() - began);
+            within(&self.channel, remaining, self.wait_until_all_are_idle()).await;
+        }
         self.give_up_all(Assignment::Revoked);
+        if !until_drain.is_zero() {
+            // The member now refuses the calls for which its handlers may be waiting. They get half of the
+            // time that is left, and the saves get the rest.
+            self.channel.draining().await;
+            self.channel.sleep(until_drain / 4).await;
+            self.give_up_all(Assignment::Overdue);
+        }
         pending().await
     }
 
@@ -122,6 +141,10 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         let mut replica = directory.replica().await?;
         let _entry = directory.enlist().await?;
         while let Some(hosts) = replica.hosts()? {
+            if hosts.is_empty() && self.slots.iter().any(|slot| slot.lock().serving().is_some()) {
+                self.give_up_all(Assignment::Offered);
+                within(&self.channel, SUSPENSION_GRACE, self.wait_until_all_are_idle()).await;
+            }
             self.assign(&hosts);
             if !replica.changed().await {
                 break;
@@ -141,6 +164,9 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
                     Some(_) => slot.assignment.max(Assignment::Offered),
                     None => Assignment::Revoked,
                 };
+                if slot.is_assigned() {
+                    slot.min_depth = 0;
+                }
                 let needs_task = slot.is_assigned() && matches!(slot.phase, Phase::Idle);
                 if needs_task {
                     slot.phase = Phase::Acquiring;
@@ -191,7 +217,7 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
 /// Ranks the phases for the report, which explains only one shard.
 fn severity<S>(phase: &Phase<S>) -> u8 {
     match phase {
-        Phase::Idle | Phase::Serving(_) => 0,
+        Phase::Idle | Phase::Serving(_) | Phase::Resumed(_) => 0,
         // The previous owner probably still serves the shard.
         Phase::Acquiring => 1,
         Phase::Loading | Phase::Releasing(_) => 2,

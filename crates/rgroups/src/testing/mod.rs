@@ -212,6 +212,9 @@ impl TestNet {
     /// It affects only UDP. Call it before members join, because they size their datagrams then. A larger
     /// datagram is fragmented, and is lost with any of its fragments.
     ///
+    /// With the default, members take the network for loopback, where congestion control ignores delay. Set a
+    /// smaller MTU together with a [link rate](TestNet::set_link_rate), or seconds of data can queue for the link.
+    ///
     /// # Panics
     /// Panics if `bytes` is below 576.
     pub fn set_mtu(&self, bytes: u16) {

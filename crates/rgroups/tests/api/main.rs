@@ -51,6 +51,7 @@ mod roles;
 mod routes;
 mod rpc;
 mod security;
+mod shard_cycles;
 mod shards;
 #[cfg(unix)]
 mod sharing_processes;

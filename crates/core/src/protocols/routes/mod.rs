@@ -7,15 +7,18 @@
 //! - `session` has the state that this member keeps for each peer.
 //! - `interest` and `subscribing` tell the peers which topics this member wants.
 //! - `publishing` admits messages by their `target` and the `windows`. The others are `waiting` on the
-//!   `wait_list`, and `stalls` handles the windows that stay full.
+//!   `wait_list`, and `stalls` handles the windows that stay full. `congestion` sheds late requests.
 //! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
+//! - `plain_replies` does the same for the replies to members without this layer.
 //! - `receiving` handles the frames of the peers, and `accounts` returns their credit.
 //! - `servers` reports the members that serve a method.
 //! - `fan_out` finds the topics that should be broadcast.
 
 mod accounts;
+mod congestion;
 mod fan_out;
 mod interest;
+mod plain_replies;
 mod publishing;
 mod queue_limit;
 mod receiving;
@@ -43,7 +46,7 @@ use crate::types::capabilities::{excludes_slow_members, has_direct_routes};
 use crate::types::signature::fnv1a;
 use crate::wire::route::{Route, RouteFrame};
 use crate::wire::session::{RouteHash, SessionId};
-use crate::wire::{Hints, ProtId};
+use crate::wire::{Address, Hints, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group,
     Interests, MembershipEvent, Message, MessageRun, Notice, PeerChange, Pool, Protocol, Query,
@@ -54,6 +57,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use fan_out::FanOutMonitor;
 use interest::OwnInterest;
+use plain_replies::PlainReplies;
 use publishing::OpenChunk;
 use servers::WatchedMethods;
 use session::Session;
@@ -151,12 +155,15 @@ const CHECK: TimerKey = TimerKey(2);
 const ANNOUNCE: TimerKey = TimerKey(3);
 /// Timer for the deadline of the oldest subscribe.
 const SUBSCRIBE: TimerKey = TimerKey(4);
+/// Timer for the [`PlainReplies`] that wait. No report or event tells that the transport's queue has shrunk.
+const RELEASE: TimerKey = TimerKey(5);
 
 /// The delay of a report that no sender waits for. A shorter one would add a packet to each rare message.
 const REPORT_DELAY: Duration = Duration::from_millis(500);
 /// The delay of a report to a peer that has a full window.
 const BLOCKED_REPORT_DELAY: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RELEASE_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Returns the hash of the route with this [key](Route::key).
 #[must_use]
@@ -184,6 +191,8 @@ pub struct Routes {
     local: Uuid,
     /// One session with each member that has this layer, including this member.
     sessions: VecMap<Uuid, Session>,
+    /// The replies to each member without this layer that has made a call.
+    plain_replies: VecMap<Uuid, PlainReplies>,
     /// The peers whose first frame has overtaken the event of their view.
     early_peers: Vec<Uuid>,
     interest: OwnInterest,
@@ -221,6 +230,7 @@ struct Counters {
     resets: u64,
     /// The chunks of replies, and the large replies, that were discarded at their deadline or cancellation.
     expired_replies: u64,
+    shed_requests: u64,
     exclusions_requested: u64,
 }
 
@@ -263,6 +273,13 @@ impl Routes {
             }
             stays
         });
+        self.plain_replies.retain(|caller, replies| {
+            let stays = cx.is_member(*caller);
+            if !stays {
+                replies.end(*caller, cx);
+            }
+            stays
+        });
         let id = SessionId { view: view.id.id, resets: 0 };
         for &peer in view.members.iter().filter(|peer| has_direct_routes(**peer)) {
             let change = view.peer(peer);
@@ -302,9 +319,23 @@ impl Routes {
             self.counters.expired_replies += expired;
             self.has_backlog |= !session.scheduler.is_empty();
             needs_check |= session.needs_check();
+            if self.waiting.streams.wake_link(*peer, |route| session.takes_request(route)) {
+                self.may_admit = true;
+                cx.arm_if_idle(SEND, cx.now);
+            }
         }
         if needs_check {
             cx.arm_if_idle(CHECK, cx.now + CHECK_INTERVAL);
+        }
+    }
+
+    /// Sends the replies to callers without a session for which the transport has room.
+    fn release_plain_replies(&mut self, cx: &mut Cx<'_>) {
+        for (caller, replies) in self.plain_replies.iter_mut().filter(|(_, r)| !r.is_empty()) {
+            replies.release(*caller, self.config.max_credits.0, cx);
+            if !replies.is_empty() {
+                cx.arm_if_idle(RELEASE, cx.now + RELEASE_INTERVAL);
+            }
         }
     }
 
@@ -319,6 +350,10 @@ impl Routes {
             if bytes > 0 {
                 by.push(*peer);
             }
+        }
+        for (caller, replies) in self.plain_replies.iter().filter(|(_, r)| !r.is_empty()) {
+            count += replies.unsent_bytes();
+            by.push(*caller);
         }
         for head in self.waiting.heads() {
             by.extend(self.blocking_windows(head).iter().map(|(peer, _)| *peer));
@@ -373,14 +408,19 @@ impl Protocol for Routes {
         self.refuse_subscribes(cx);
         self.close_chunk();
         self.sessions.clear();
+        self.plain_replies.clear();
         self.early_peers.clear();
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        if !msg.hints.contains(Hints::DIRECT) {
-            return Flow::Pass;
+        if msg.hints.contains(Hints::DIRECT) {
+            self.publish(core::mem::take(msg), cx);
+            return Flow::Stop;
         }
-        self.publish(core::mem::take(msg), cx);
+        let Some(call) = msg.call.take() else { return Flow::Pass };
+        let Some(caller) = msg.dest.as_ref().and_then(Address::uuid) else { return Flow::Pass };
+        self.plain_replies.entry(caller).or_default().push(call.method, core::mem::take(msg));
+        self.release_plain_replies(cx);
         Flow::Stop
     }
 
@@ -471,6 +511,7 @@ impl Protocol for Routes {
                 self.check_stalls(cx);
             }
             ANNOUNCE => self.announce(cx),
+            RELEASE => self.release_plain_replies(cx),
             SUBSCRIBE => self.stop_waiting_for_silent_peers(cx),
             _ => {}
         }
@@ -537,8 +578,10 @@ impl Protocol for Routes {
         out("frames_sent", self.counters.frames_sent);
         out("admission_checks", self.counters.admission_checks);
         out("blocked_routes", self.waiting.stream_count() as u64);
-        out("unsent_reply_bytes", sum(|session| session.scheduler.reply_bytes()));
+        let plain: u64 = self.plain_replies.values().map(PlainReplies::unsent_bytes).sum();
+        out("unsent_reply_bytes", sum(|session| session.scheduler.reply_bytes()) + plain);
         out("expired_replies", self.counters.expired_replies);
+        out("shed_requests", self.counters.shed_requests);
         out("exclusions_requested", self.counters.exclusions_requested);
         out("outstanding_bytes", sum(|session| session.windows.outstanding()));
         out("unconsumed_bytes", sum(|session| session.accounts.unconsumed()));
@@ -548,6 +591,8 @@ impl Protocol for Routes {
         check.timer(!self.subscribes.is_empty(), SUBSCRIBE, "subscribes");
         check.timer(self.interest.next_change().is_some(), ANNOUNCE, "changes of the interest");
         check.timer(self.may_admit || !self.chunk.is_empty(), SEND, "admitted messages");
+        let has_replies = self.plain_replies.values().any(|replies| !replies.is_empty());
+        check.timer(has_replies, RELEASE, "replies to callers without a session");
         self.waiting.check_invariants(check);
         if !self.may_admit && !self.has_stale_obstacles {
             for head in self.waiting.heads() {
@@ -559,6 +604,7 @@ impl Protocol for Routes {
         }
         if check.is_at_rest() {
             check.only_members(self.sessions.keys(), "the sessions");
+            check.only_members(self.plain_replies.keys(), "the callers without a session");
             check.empty(self.subscribes.len(), "subscribes");
         }
     }

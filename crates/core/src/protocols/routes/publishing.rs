@@ -1,7 +1,7 @@
 //! Admits direct messages, and packs them into chunks.
 //!
 //! A message is admitted when all its addressees have room in their windows. Until then it waits, and delays
-//! only the later messages of its stream.
+//! only the later messages of its stream. A request also waits for the link, and may be [shed](super::congestion).
 
 use super::fan_out::FanOutMonitor;
 use super::scheduler::{Content, Messages};
@@ -74,7 +74,8 @@ impl Routes {
         let confirmation =
             message.headers.ack_request().map(|request| Confirmation { request, subset });
         let payload = encode(&mut message, &target);
-        let envelope = Envelope { target, confirmation, serial: message.serial };
+        let deadline = message.call.as_ref().and_then(|call| call.deadline);
+        let envelope = Envelope { target, confirmation, serial: message.serial, deadline };
         if self.admit_if_first(&envelope, core::slice::from_ref(&payload), cx) == 1 {
             return cx.resolve_if_awaited(token, Ok(()));
         }
@@ -97,7 +98,8 @@ impl Routes {
             let (same_route, rest) = payloads.split_at(same_route_len(payloads));
             payloads = rest;
             let target = Target::of_payload(first, run.to());
-            let envelope = Envelope { target, confirmation: None, serial: run.serial };
+            let envelope =
+                Envelope { target, confirmation: None, serial: run.serial, deadline: None };
             let admitted = self.admit_if_first(&envelope, same_route, cx);
             for payload in same_route[admitted..].iter().cloned() {
                 let envelope = envelope.clone();
@@ -110,7 +112,7 @@ impl Routes {
     fn wait(&mut self, message: WaitingMessage, cx: &mut Cx<'_>) {
         let stream = message.envelope.target.stream();
         let is_first = self.waiting.head(stream).is_none();
-        self.waiting.push(message);
+        self.waiting.push(message, cx.now);
         if is_first {
             // This finds its obstacle.
             self.admit_stream(stream, cx);
@@ -214,6 +216,11 @@ impl Routes {
             if !self.fits(&envelope.target, peer, window, cost) {
                 return Some(Obstacle::Window(peer, window));
             }
+        }
+        if let (Some(_), Some(peer)) = (envelope.deadline, envelope.target.dest)
+            && self.sessions.get(&peer).is_some_and(|s| !s.takes_request(envelope.target.route))
+        {
+            return Some(Obstacle::Link(peer));
         }
         self.overtaken_by(envelope, addressees).next().map(|_| Obstacle::EarlierTopics)
     }
@@ -397,9 +404,18 @@ impl Routes {
                 }
                 return;
             }
+            let request = self.waiting.first_request(stream);
+            let is_shed =
+                request.is_some_and(|(congestion, deadline)| !congestion.admits(deadline, cx.now));
             let Some(message) = self.waiting.remove(stream, 0) else { return };
             if let Some(to) = departed {
                 cx.resolve_if_awaited(message.token, Err(SendRefusal::NotMember(to)));
+                continue;
+            }
+            if is_shed {
+                self.counters.shed_requests += 1;
+                let by = stream.1.into_iter().collect();
+                cx.resolve_if_awaited(message.token, Err(SendRefusal::WouldBlock { by }));
                 continue;
             }
             self.admit(&message.envelope, addressees, &[message.payload], cx);
@@ -463,6 +479,11 @@ impl Routes {
     pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
         let mut is_found = false;
         while let Some((stream, index)) = self.waiting.find(op) {
+            if (cause, index) == (Withdrawal::Cancelled, 0)
+                && let Some((congestion, deadline)) = self.waiting.first_request(stream)
+            {
+                congestion.note_cancellation(deadline, cx.now);
+            }
             let refusal = cause.refusal(|| self.blockers(stream).members);
             let token = self.waiting.remove(stream, index).and_then(|message| message.token);
             cx.resolve_if_awaited(token, Err(refusal));

@@ -37,6 +37,11 @@ impl QueueLimit {
         self.limit.saturating_sub(unsent)
     }
 
+    /// Returns the bytes that the path carries in a short time.
+    pub(super) fn limit(&self) -> u64 {
+        self.limit
+    }
+
     pub(super) fn record_release(&mut self, bytes: u64) {
         self.offered += bytes;
     }

@@ -223,6 +223,12 @@ impl Session {
         (self.sent - before, expired)
     }
 
+    /// Returns whether few enough bytes of `route` are unsent that a request may follow them. It can no longer
+    /// be withdrawn or shed once it is in the scheduler.
+    pub(super) fn takes_request(&self, route: RouteHash) -> bool {
+        self.scheduler.bytes_of(route) < self.queue_limit.limit()
+    }
+
     fn send_ping(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
         self.last_ping = self.sent;
         self.send_frame(peer, FrameKind::Ping, Bytes::new(), cx);

@@ -64,7 +64,11 @@ impl Routes {
         }
         let until = Time(now.0.saturating_sub(CHECK_INTERVAL.as_nanos() as u64));
         for (stream, since, op) in self.waiting.take_unreported(until) {
-            cx.notify_app(AppEvent::Blocked { op, by: self.blockers(stream).members, since });
+            // No member blocks a request that only waits for the link.
+            let by = self.blockers(stream).members;
+            if !by.is_empty() {
+                cx.notify_app(AppEvent::Blocked { op, by, since });
+            }
         }
     }
 }

@@ -95,14 +95,15 @@ impl Target {
 
     fn of_hash(route: RouteHash, dest: Option<Uuid>) -> Self {
         match dest {
-            Some(member) => {
-                Self::of_call(DirectCall { method: route, role: CallRole::OneWay }, member)
-            }
+            Some(member) => Self::of_call(
+                DirectCall { method: route, role: CallRole::OneWay, deadline: None },
+                member,
+            ),
             None => Self { route, echo: true, ..Self::default() },
         }
     }
 
-    pub(super) fn of_call(DirectCall { method, role }: DirectCall, to: Uuid) -> Self {
+    pub(super) fn of_call(DirectCall { method, role, .. }: DirectCall, to: Uuid) -> Self {
         let route = match role {
             CallRole::Reply { .. } => reply_route(method),
             _ if serves_in_order(to) => IN_ORDER,

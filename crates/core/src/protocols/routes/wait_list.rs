@@ -16,6 +16,8 @@ type Ticket = u64;
 pub(super) enum Obstacle {
     /// Room in a window of a peer.
     Window(Uuid, RouteHash),
+    /// The departure of the earlier messages of a request's route to this peer.
+    Link(Uuid),
     /// The admission of the messages that a barrier must follow.
     EarlierTopics,
 }
@@ -96,6 +98,19 @@ impl WaitList {
                 self.woken.insert(*ticket, *stream);
             }
         }
+    }
+
+    /// Wakes the streams that wait for the link to `peer`, and whose route `has_room`. Returns false if there
+    /// is none.
+    pub(super) fn wake_link(&mut self, peer: Uuid, has_room: impl Fn(RouteHash) -> bool) -> bool {
+        let mut has_woken = false;
+        for (ticket, stream) in self.by_obstacle.get(&Obstacle::Link(peer)).into_iter().flatten() {
+            if has_room(stream.0) {
+                self.woken.insert(*ticket, *stream);
+                has_woken = true;
+            }
+        }
+        has_woken
     }
 
     pub(super) fn wake_barriers(&mut self) {

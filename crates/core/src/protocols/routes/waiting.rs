@@ -1,9 +1,11 @@
 //! The direct messages that wait for room in a window.
 
+use super::congestion::Congestion;
 use super::cost_of;
 use super::target::{Stream, Target};
 use super::wait_list::WaitList;
 use super::windows::Windows;
+use crate::types::deadline::Deadline;
 use crate::wire::envelope::AckRequest;
 use crate::{Cx, OpId, SendRefusal, SendToken, SyncLevel, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,6 +27,8 @@ pub(super) struct Envelope {
     pub(super) confirmation: Option<Confirmation>,
     /// See [`Message::serial`](crate::Message::serial).
     pub(super) serial: u64,
+    /// The deadline of an awaited request.
+    pub(super) deadline: Option<Deadline>,
 }
 
 impl Envelope {
@@ -67,6 +71,8 @@ impl WaitingMessage {
 pub(super) struct WaitingMessages {
     /// The queues that are not empty.
     queues: BTreeMap<Stream, VecDeque<WaitingMessage>>,
+    /// Has the keys of `queues` in which a request has waited.
+    congestions: BTreeMap<Stream, Congestion>,
     /// The streams in which each operation has a message.
     operations: BTreeSet<(OpId, Stream)>,
     /// The cost of the accepted messages.
@@ -76,8 +82,11 @@ pub(super) struct WaitingMessages {
 }
 
 impl WaitingMessages {
-    pub(super) fn push(&mut self, message: WaitingMessage) {
+    pub(super) fn push(&mut self, message: WaitingMessage, now: Time) {
         let stream = message.envelope.target.stream();
+        if message.envelope.deadline.is_some() {
+            self.congestions.entry(stream).or_insert_with(|| Congestion::new(now));
+        }
         self.operations.extend(message.op().map(|op| (op, stream)));
         if message.token.is_none() {
             self.accepted_bytes += message.cost();
@@ -96,6 +105,7 @@ impl WaitingMessages {
             self.streams.remove(stream);
             if queue.is_empty() {
                 self.queues.remove(&stream);
+                self.congestions.remove(&stream);
             } else {
                 self.streams.insert(stream);
             }
@@ -107,6 +117,12 @@ impl WaitingMessages {
             self.accepted_bytes -= message.cost();
         }
         Some(message)
+    }
+
+    /// Returns the congestion of `stream` and the deadline of its first message, if that is a request.
+    pub(super) fn first_request(&mut self, stream: Stream) -> Option<(&mut Congestion, Deadline)> {
+        let deadline = self.head(stream)?.envelope.deadline?;
+        Some((self.congestions.get_mut(&stream)?, deadline))
     }
 
     /// Returns the stream and the index of a message of `op`.
@@ -186,6 +202,7 @@ impl WaitingMessages {
         check.total(self.operations.len(), operations, "waiting operations");
         if check.is_at_rest() {
             check.empty(self.queues.len(), "blocked routes");
+            check.empty(self.congestions.len(), "congested routes");
         }
     }
 }

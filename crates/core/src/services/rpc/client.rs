@@ -16,7 +16,8 @@ use super::{
     MemberResponse, SERVICE, Status, Unreachable, Wait, forms,
 };
 use crate::types::capabilities;
-use crate::types::message::CallRole;
+use crate::types::deadline::Deadline;
+use crate::types::message::{CallRole, DirectCall};
 use crate::types::small_map::SmallMap;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::session::RouteHash;
@@ -152,7 +153,13 @@ impl RpcClient {
         let timing =
             Timing { began, timeout, may_end_early: wait != Wait::All, queueing: call.queueing };
         let body = forms::write_request(&call.invocation, &call.headers, payload_format, timing);
-        let requests = self.requests(id, &call, (payload_format, body), &open, target_count, cx);
+        let mut requests =
+            self.requests(id, &call, (payload_format, body), &open, target_count, cx);
+        if wait != Wait::None {
+            for direct in requests.iter_mut().filter_map(|request| request.call.as_mut()) {
+                direct.deadline = Some(Deadline { at: began + timeout, timeout });
+            }
+        }
         self.end_if_done(id, cx);
         requests
     }
@@ -206,7 +213,7 @@ impl RpcClient {
             let unicast = wire::Message::unicast(*to, body);
             let mut request = self.request(id, call, unicast, Some(*to), None, cx);
             if let Some(method) = direct_route {
-                super::make_direct(&mut request, method, role);
+                super::make_direct(&mut request, DirectCall { method, role, deadline: None });
             }
             request
         };
@@ -272,9 +279,12 @@ impl RpcClient {
             }
             return;
         }
+        let is_direct = pending.direct_route.is_some();
         for t in pending.targets.iter_mut().filter(concerned) {
             t.state = State::Resolved(match &refused {
                 SendRefusal::NotMember(_) => Status::Left,
+                // ROUTES has shed it.
+                SendRefusal::WouldBlock { .. } if is_direct => Status::Failed(Failure::Overloaded),
                 _ => Status::TimedOut { sent: false },
             });
         }
@@ -408,7 +418,11 @@ impl RpcClient {
                 let mut cancellation = Message::from(Control::Cancel { id }.message(target.member));
                 // It must not overtake its request.
                 if let Some(method) = pending.direct_route {
-                    super::make_direct(&mut cancellation, method, CallRole::Cancellation);
+                    let role = CallRole::Cancellation;
+                    super::make_direct(
+                        &mut cancellation,
+                        DirectCall { method, role, deadline: None },
+                    );
                 }
                 cx.send_down(cancellation);
             }

@@ -24,7 +24,7 @@ pub(crate) mod server;
 mod tests;
 
 use crate::types::capabilities::has_direct_routes;
-use crate::types::message::{CallRole, DirectCall};
+use crate::types::message::DirectCall;
 use crate::wire::route::{Route, RouteKind};
 use crate::wire::session::RouteHash;
 use crate::wire::{Flags, Hints, Method, MethodCall, Value};
@@ -66,9 +66,9 @@ pub fn numbered_route(number: i16) -> Route {
 }
 
 /// Makes `message` a direct message of an RPC.
-fn make_direct(message: &mut Message, method: RouteHash, role: CallRole) {
+fn make_direct(message: &mut Message, call: DirectCall) {
     message.hints |= Hints::DIRECT;
-    message.call = Some(Box::new(DirectCall { method, role }));
+    message.call = Some(Box::new(call));
 }
 
 /// An RPC.

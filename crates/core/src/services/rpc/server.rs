@@ -20,7 +20,7 @@ use super::{
 };
 use crate::stack::size;
 use crate::types::capabilities;
-use crate::types::message::CallRole;
+use crate::types::message::{CallRole, DirectCall};
 use crate::types::small_map::SmallMap;
 use crate::wire::foreign::OpaquePayload;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
@@ -31,6 +31,7 @@ use crate::{
     MessageList, Notice, PeerChange, Pool, Receipt, RouteEvent, ServiceRequest, Time, Uuid, VecMap,
     ViewChange, ViewId, wire,
 };
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -511,14 +512,19 @@ impl Caller {
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);
         }
-        // The response need not overtake anything, because it has a route of its own.
-        if super::is_direct(cx.local(), member, flags - Flags::OOB - Flags::NO_FC) {
-            m.flags -= Flags::OOB;
-            // A refusal must not wait for the replies that may have caused it.
-            let is_refusal =
-                matches!(answer, CallAnswer::Failed(Failure::Overloaded | Failure::Busy));
-            let method = if is_refusal { REFUSALS } else { method };
-            super::make_direct(&mut m, method, CallRole::Reply { expires: until, id: Some(id) });
+        // A refusal must not wait for the replies that may have caused it.
+        let is_refusal = matches!(answer, CallAnswer::Failed(Failure::Overloaded | Failure::Busy));
+        let method = if is_refusal { REFUSALS } else { method };
+        let role = CallRole::Reply { expires: until, id: Some(id) };
+        let call = DirectCall { method, role, deadline: None };
+        if super::is_direct(cx.local(), member, Flags::empty()) {
+            // The response need not overtake anything, because it has a route of its own.
+            m.flags -= Flags::OOB | Flags::NO_RELIABILITY;
+            super::make_direct(&mut m, call);
+        } else if capabilities::has_direct_routes(cx.local()) {
+            // ROUTES counts the bytes in flight by their acknowledgements.
+            m.flags -= Flags::NO_RELIABILITY;
+            m.call = Some(Box::new(call));
         }
         cx.send_down(m);
         None

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use rgroups_core::Time;
+use rgroups_core::types::patience::Patience;
 
-use super::patience::Patience;
 use super::queue::{Deadline, Ticket};
 
 #[derive(Debug)]

@@ -147,8 +147,7 @@ impl Channel {
         }
         let pool = Pools::pool(shared, job.method).ok_or(RpcError::Closed)?;
         let began = shared.clock.now();
-        let mut claim =
-            Claim::new(Deadline { at: began + timeout, timeout }, job.limit, job.args.len());
+        let mut claim = Claim::new(Deadline { at: began + timeout, timeout }, job.limit);
         let mut unable_to_decode = BTreeSet::new();
         loop {
             let permit =

@@ -48,14 +48,12 @@
 
 mod adaptive_lifo;
 mod any;
-mod byte_window;
 mod client;
 mod dispatcher;
 mod executor;
 mod filter;
 mod method;
 mod one_way;
-mod patience;
 mod pool;
 mod pools;
 mod queue;

@@ -31,8 +31,8 @@ struct State {
     limit: usize,
     /// The index of the worker that wins the next tie.
     rotation: usize,
-    /// The waiting calls, each with the size of its request.
-    backlog: AdaptiveLifo<(usize, oneshot::Sender<Assignment>)>,
+    /// The waiting calls.
+    backlog: AdaptiveLifo<oneshot::Sender<Assignment>>,
     last_ticket: Ticket,
     has_ticker: bool,
     is_closed: bool,
@@ -43,7 +43,6 @@ struct State {
 struct Assignment {
     worker: Uuid,
     room: Room,
-    bytes: usize,
     at: Time,
 }
 
@@ -52,14 +51,12 @@ struct Assignment {
 pub(super) struct Claim {
     deadline: Deadline,
     limit: usize,
-    /// The size of the arguments.
-    bytes: usize,
     ticket: Option<Ticket>,
 }
 
 impl Claim {
-    pub(super) fn new(deadline: Deadline, limit: usize, bytes: usize) -> Self {
-        Self { deadline, limit, bytes, ticket: None }
+    pub(super) fn new(deadline: Deadline, limit: usize) -> Self {
+        Self { deadline, limit, ticket: None }
     }
 }
 
@@ -110,17 +107,12 @@ impl Permit<'_> {
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = self.pool.lock();
-        let Assignment { worker, room, bytes, at } = self.assignment;
+        let Assignment { worker, room, at } = self.assignment;
         let now = self.pool.clock.now();
         if let Some(window) = state.workers.get_mut(&worker) {
             window.finish();
-            window.bytes.finish(bytes);
-            match self.end {
-                RequestEnd::Refused => window.shrink(room, at, now),
-                RequestEnd::Finished => {
-                    window.bytes.adapt(bytes, now.since(at), self.deadline.timeout)
-                }
-                RequestEnd::Cancelled => {}
+            if let RequestEnd::Refused = self.end {
+                window.shrink(room, at, now);
             }
         }
         if let RequestEnd::Cancelled = self.end {
@@ -170,21 +162,20 @@ impl State {
         Some((worker, room))
     }
 
-    fn assign(&mut self, (worker, room): (Uuid, Room), bytes: usize, now: Time) -> Assignment {
+    fn assign(&mut self, (worker, room): (Uuid, Room), now: Time) -> Assignment {
         if let Some(window) = self.workers.get_mut(&worker) {
             window.start(room);
-            window.bytes.start(bytes);
         }
-        Assignment { worker, room, bytes, at: now }
+        Assignment { worker, room, at: now }
     }
 
     fn assign_backlog(&mut self, now: Time) {
         while !self.backlog.is_empty()
             && let Some(choice) = self.choose(now)
-            && let Some((_, (bytes, waiter))) = self.backlog.pop(now)
+            && let Some((_, waiter)) = self.backlog.pop(now)
         {
             // A waiter leaves the backlog before it drops its receiver.
-            let _ = waiter.send(self.assign(choice, bytes, now));
+            let _ = waiter.send(self.assign(choice, now));
         }
     }
 }
@@ -244,14 +235,14 @@ impl Pool {
             if state.backlog.is_empty()
                 && let Some(choice) = state.choose(now)
             {
-                let assignment = state.assign(choice, claim.bytes, now);
+                let assignment = state.assign(choice, now);
                 return Ok(self.permit(assignment, claim.deadline));
             }
             if state.backlog.len() >= MAX_CALLS && !is_retry {
                 return Err(NoWorker::BacklogFull);
             }
             let (sender, assigned) = oneshot::channel();
-            state.backlog.push(ticket, Some(claim.deadline), (claim.bytes, sender));
+            state.backlog.push(ticket, Some(claim.deadline), sender);
             state.assign_backlog(now);
             (
                 Waiter { pool: self, ticket, deadline: claim.deadline, assigned },

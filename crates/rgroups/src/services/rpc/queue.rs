@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rgroups_core::Time;
-
-use super::patience::Patience;
+pub(super) use rgroups_core::types::deadline::Deadline;
+use rgroups_core::types::patience::Patience;
 
 /// The number of service times from which their mean may shed a part of a burst.
 const MIN_SAMPLES: u32 = 16;
@@ -31,20 +31,6 @@ thread_local! {
 
 /// Identifies a waiting request. Tickets increase in arrival order.
 pub(super) type Ticket = u64;
-
-/// The deadline of a request that may be shed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline {
-    pub(super) at: Time,
-    /// The timeout of the whole RPC.
-    pub(super) timeout: Duration,
-}
-
-impl Deadline {
-    pub(super) fn start(self) -> Time {
-        Time(self.at.0.saturating_sub(self.timeout.as_nanos().try_into().unwrap_or(u64::MAX)))
-    }
-}
 
 /// How a request leaves a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -53,14 +53,10 @@ impl ChannelBuilder {
         C: Codec,
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let handler = Handler::Bytes(Box::new(move |caller, args| {
-            let started = codec::decode::<C, A>(&args).map(|args| handler(caller, args));
-            Box::pin(async move {
-                let started = started.map_err(|why| undecodable(&why))?;
-                encode_result::<C, T, E>(started.await.map_err(HandlerError::Typed))
-            })
-        }));
-        self.register(method.name().into(), handler, method.limits)
+        self.serve_dynamic(method, move |caller, args| {
+            let started = handler(caller, args);
+            async move { started.await.map_err(HandlerError::Typed) }
+        })
     }
 
     /// Like [`ChannelBuilder::serve`], for a handler that checks the type of its arguments itself, and that

@@ -8,8 +8,6 @@ use std::time::Duration;
 use rgroups_core::Time;
 use rgroups_core::services::rpc::Queueing;
 
-use super::byte_window::ByteWindow;
-
 /// The time without a refusal after which the window may grow.
 const GROWTH_INTERVAL: Duration = Duration::from_millis(250);
 /// The least time from a request that was refused although it could wait to the next such request.
@@ -37,7 +35,6 @@ impl Room {
 
 #[derive(Debug)]
 pub(super) struct WorkerWindow {
-    pub(super) bytes: ByteWindow,
     pending: usize,
     size: usize,
     /// The probes that may be sent now, and after the next interval.
@@ -50,15 +47,7 @@ pub(super) struct WorkerWindow {
 impl WorkerWindow {
     pub(super) fn new() -> Self {
         let now = Time::ZERO;
-        Self {
-            bytes: ByteWindow::default(),
-            pending: 0,
-            size: 0,
-            probes: 0,
-            next_probes: 1,
-            grows_at: now,
-            may_queue_at: now,
-        }
+        Self { pending: 0, size: 0, probes: 0, next_probes: 1, grows_at: now, may_queue_at: now }
     }
 
     pub(super) fn pending(&self) -> usize {
@@ -80,9 +69,7 @@ impl WorkerWindow {
     }
 
     pub(super) fn room(&self, now: Time) -> Option<Room> {
-        if !self.bytes.has_room() {
-            None
-        } else if self.pending < self.size {
+        if self.pending < self.size {
             Some(Room::Free)
         } else if self.probes > 0 {
             Some(Room::Probe)

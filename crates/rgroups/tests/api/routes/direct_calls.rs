@@ -6,7 +6,7 @@ use crate::simulated::{begin, join, ms, secs, simulate};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Wait};
-use rgroups::{Channel, ChannelBuilder, Config};
+use rgroups::{Channel, ChannelBuilder, Config, Flags};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::time::{sleep, timeout};
@@ -33,6 +33,15 @@ async fn assert_prompt_ping(caller: &Channel, server: &Channel) {
 
 #[test]
 fn replies_are_produced_at_the_rate_of_the_link_and_delay_no_other_method() {
+    assert_replies_are_paced(Flags::empty());
+}
+
+#[test]
+fn replies_to_unreliable_requests_are_produced_at_the_rate_of_the_link() {
+    assert_replies_are_paced(Flags::NO_RELIABILITY);
+}
+
+fn assert_replies_are_paced(flags: Flags) {
     const LEN: usize = 200_000;
     let produced = Arc::default();
     on_both_transports_with(
@@ -42,7 +51,9 @@ fn replies_are_produced_at_the_rate_of_the_link_and_delay_no_other_method() {
             produced.store(0, Relaxed);
             let (began, received) = (net.elapsed(), AtomicUsize::new(0));
             let download = async |_| {
-                let reply = a.call(b.address(), DOWNLOAD, &LEN).await.unwrap();
+                let options = CallOptions::default().with_flags(flags);
+                let reply =
+                    a.call_with(b.address(), DOWNLOAD, &LEN, options).await.expect("a reply");
                 received.fetch_add(reply.len(), Relaxed);
             };
             let watch = async {
@@ -52,7 +63,7 @@ fn replies_are_produced_at_the_rate_of_the_link_and_delay_no_other_method() {
                     assert_prompt_ping(&a, &b).await;
                     sleep(ms(100)).await;
                     let small = timeout(ms(100), c.call(b.address(), DOWNLOAD, &1)).await;
-                    produced.fetch_sub(small.unwrap().unwrap().len(), Relaxed);
+                    produced.fetch_sub(small.expect("prompt").expect("a reply").len(), Relaxed);
                 }
             };
             tokio::join!(join_all((0..250).map(download)), watch);

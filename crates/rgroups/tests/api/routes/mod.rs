@@ -15,6 +15,7 @@ mod frames;
 mod gaps;
 mod handlers;
 mod isolation;
+mod link_overload;
 mod member;
 mod multiplexed;
 mod outcome;

@@ -348,6 +348,9 @@ impl Protocol for ReliableUnicast {
                 filter.answer(reply, self.backpressure.as_ref()?.queued(filter.dest?))
             }
             Query::Unconfirmed(reply) => reply.send(self.unconfirmed(group)?),
+            Query::UnicastSendWindow(peer, reply) => {
+                reply.send(self.sends.get(peer)?.window.gauge(*peer, WindowKind::UnicastSend))
+            }
             Query::Windows(reply) => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));
