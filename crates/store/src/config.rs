@@ -164,7 +164,7 @@ impl Config {
         self.election_timeout / 2
     }
 
-    /// Returns the time without a datagram after which a peer is *silent*.
+    /// Returns the time without a datagram after which a peer is *silent*, apart from its round trip.
     pub(crate) fn silence(&self) -> Duration {
         self.election_timeout * 2
     }

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::client::WatchProgress;
 use crate::engine::Input;
 use crate::message::{Lane, Message, ReplicaInfo, Request, Response};
-use crate::network::Network;
+use crate::network::{Network, Position};
 use crate::storage::SyncTimer;
 use crate::{Config, Host, Metrics, Notice, Status, Time, lock};
 
@@ -42,11 +42,24 @@ struct Calls {
 #[derive(Debug)]
 struct Call {
     to: Uuid,
-    deadline: Time,
+    timeout: Duration,
+    /// When the request was last known to be on its way. The timeout counts from then, because a large
+    /// request can take any time on a slow link, and a repetition would only queue behind it.
+    sent_at: Time,
+    /// The end of the request in its stream.
+    end: Option<Position>,
+    /// Whether it carries new log entries.
+    is_replication: bool,
     /// Whether it is a step of an operator's command. Nothing repeats such a step, and it can keep
     /// the replica busy, so it outlasts the silence of a member that is still in the view.
     is_patient: bool,
     response: oneshot::Sender<Response>,
+}
+
+impl Call {
+    fn is_in_transit(&self, network: &Network) -> bool {
+        self.end.is_some_and(|end| network.is_in_transit(self.to, end))
+    }
 }
 
 impl Context {
@@ -116,8 +129,8 @@ impl Context {
         }
     }
 
-    /// Calls a replica. Fails after `timeout`, and once the replica is silent unless the call is
-    /// [patient](Call::is_patient).
+    /// Calls a replica. Fails `timeout` after the request has arrived, and once the replica is silent
+    /// unless the call is [patient](Call::is_patient).
     pub(crate) async fn call(
         &self,
         to: Uuid,
@@ -135,11 +148,23 @@ impl Context {
             let id = calls.last_id;
             let is_patient =
                 !matches!(request, Request::Raft(..) | Request::Upload { is_backup: false, .. });
-            let deadline = self.now() + timeout;
-            calls.pending.insert(id, Call { to, deadline, is_patient, response: sender });
+            let call = Call {
+                to,
+                timeout,
+                sent_at: self.now(),
+                end: None,
+                is_replication: lane == Some(Lane::Data) && matches!(request, Request::Raft(..)),
+                is_patient,
+                response: sender,
+            };
+            calls.pending.insert(id, call);
             id
         };
         self.send(to, lane, Message::Request(id, lane, request));
+        let end = lane.and_then(|lane| self.network().end(to, lane));
+        if let Some(call) = lock(&self.calls).pending.get_mut(&id) {
+            call.end = end;
+        }
         match response.await {
             Ok(Response::Refused(why)) => Err(why),
             Ok(response) => Ok(response),
@@ -166,8 +191,19 @@ impl Context {
                 network.peers.is_silent(call.to, now)
             };
             let is_lost = reset.contains(&call.to) || is_gone;
-            now < call.deadline && !is_lost && !call.response.is_closed()
+            if call.is_in_transit(&network) {
+                call.sent_at = now;
+            }
+            let deadline = call.sent_at + call.timeout + network.peers.round_trip(call.to);
+            now < deadline && !is_lost && !call.response.is_closed()
         });
+    }
+
+    /// Returns whether new log entries are on their way to a replica.
+    pub(crate) fn is_sending_entries(&self) -> bool {
+        let network = self.network();
+        let calls = lock(&self.calls);
+        calls.pending.values().any(|call| call.is_replication && call.is_in_transit(&network))
     }
 
     pub(crate) fn close_calls(&self) {

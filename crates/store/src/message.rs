@@ -20,7 +20,7 @@ use crate::replica::types::{LogId, Node, NodeId, SnapshotMeta, Types, Vote};
 use crate::state::{Decoder, Operation, RequestId, SessionId, StateHash};
 use crate::status::StoreId;
 
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// The number of predecessors that an identity lists.
 const MAX_PREDECESSORS: usize = 32;
@@ -42,8 +42,9 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Frame {
     /// Asks for a `Pong` on the same route.
-    Ping(Presence),
-    Pong(Presence),
+    Ping(Presence, Timing),
+    /// Has the time at which the ping was sent.
+    Pong(Presence, Duration),
     /// Announces a change.
     Presence(Presence),
     /// A message that is not retransmitted.
@@ -74,6 +75,15 @@ impl Frame {
     pub(crate) fn decode(datagram: &[u8]) -> Option<Self> {
         decode(datagram.strip_prefix(&[VERSION])?)
     }
+}
+
+/// What a ping carries to measure the round trip.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Timing {
+    /// A time on the sender's clock.
+    pub(crate) sent: Duration,
+    /// The sender's estimate, for a recipient that does not ping it.
+    pub(crate) round_trip: Duration,
 }
 
 /// One of the reliable streams to a peer. They do not block each other.

@@ -1,5 +1,5 @@
-//! TCP framing: the handshake, length-prefixed frames, the graceful close marker, and the content
-//! of FD_SOCK2 frames.
+//! TCP framing: the handshake, length-prefixed frames and their [slices](SliceHeader), the graceful
+//! close marker, and the content of FD_SOCK2 frames.
 //!
 //! A [`StreamDecoder`] incrementally splits one direction of a connection into items. It never
 //! allocates more than it has received, and returns a frame that lies within one chunk as a slice
@@ -14,6 +14,7 @@ use crate::{
 };
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 /// The first bytes of a connection.
@@ -105,6 +106,46 @@ pub fn encode_graceful_close(w: &mut impl Writer) {
     w.i32(GRACEFUL_CLOSE);
 }
 
+/// The header of a *slice*: a part of a frame's content, after which other frames may follow. It
+/// takes the place of a frame length, and only rgroups members can read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SliceHeader {
+    /// Below [`SliceHeader::LANES`]. The slices of one lane arrive frame by frame.
+    pub lane: u8,
+    /// Whether the slice completes its frame.
+    pub is_last: bool,
+    /// The number of bytes that follow, at least 1.
+    pub length: u16,
+}
+
+impl SliceHeader {
+    /// The number of frames that can be incomplete at a time.
+    pub const LANES: u8 = 4;
+    /// The first byte of the header in lane 0. It makes the frame length negative.
+    const MARKER: u8 = 0x80;
+
+    /// Returns the header that a frame length stands for, if it is one.
+    fn from_frame_length(length: i32) -> Option<Self> {
+        let [first, flags, high, low] = length.to_be_bytes();
+        let lane = first.checked_sub(Self::MARKER)?;
+        let length = u16::from_be_bytes([high, low]);
+        let is_valid = lane < Self::LANES && flags <= 1 && length > 0;
+        is_valid.then_some(Self { lane, is_last: flags == 1, length })
+    }
+}
+
+/// | bytes | field |
+/// |-------|-------|
+/// | 1 | 0x80 plus the lane |
+/// | 1 | 1 in the last slice of a frame, otherwise 0 |
+/// | 2 | length |
+impl Encode for SliceHeader {
+    fn encode(&self, w: &mut impl Writer) {
+        w.put(&[Self::MARKER + self.lane, u8::from(self.is_last)]);
+        w.u16(self.length);
+    }
+}
+
 /// One item decoded from a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamItem {
@@ -123,6 +164,8 @@ pub struct StreamDecoder {
     chunks: VecDeque<Bytes>,
     /// The received prefix of an item that spans chunks.
     partial: BytesMut,
+    /// The joined slices of the incomplete frame in each lane. Empty until a slice arrives.
+    lanes: Vec<BytesMut>,
     state: State,
     max_frame: usize,
     /// The number of bytes consumed so far, used as the offset in errors.
@@ -138,6 +181,7 @@ enum State {
     Frame {
         length: usize,
     },
+    Slice(SliceHeader),
     /// A graceful close was received. Further input is discarded.
     Closed,
     Failed(DecodeError),
@@ -159,8 +203,15 @@ impl StreamDecoder {
     }
 
     fn starting(state: State, max_frame: usize) -> Self {
-        let (chunks, partial) = (VecDeque::new(), BytesMut::new());
-        Self { chunks, partial, state, max_frame, position: 0, context: Context::default() }
+        Self {
+            chunks: VecDeque::new(),
+            partial: BytesMut::new(),
+            lanes: Vec::new(),
+            state,
+            max_frame,
+            position: 0,
+            context: Context::default(),
+        }
     }
 
     /// Accepts the handshakes of the wire format that `context` selects.
@@ -174,7 +225,7 @@ impl StreamDecoder {
     pub fn push(&mut self, chunk: Bytes) {
         match self.state {
             State::Closed | State::Failed(_) => {}
-            State::Handshake | State::Length | State::Frame { .. } => {
+            State::Handshake | State::Length | State::Frame { .. } | State::Slice(_) => {
                 if !chunk.is_empty() {
                     self.chunks.push_back(chunk);
                 }
@@ -184,13 +235,14 @@ impl StreamDecoder {
 
     /// Returns whether a part of an item has been received, but not all of it.
     pub fn is_within_item(&self) -> bool {
-        matches!(self.state, State::Frame { .. }) || self.buffered() > 0
+        matches!(self.state, State::Frame { .. } | State::Slice(_)) || self.buffered() > 0
     }
 
     /// Returns the number of bytes received but not yet decoded.
     #[must_use]
     pub fn buffered(&self) -> usize {
-        self.partial.len() + self.chunks.iter().map(Bytes::len).sum::<usize>()
+        let sliced: usize = self.lanes.iter().map(BytesMut::len).sum();
+        sliced + self.partial.len() + self.chunks.iter().map(Bytes::len).sum::<usize>()
     }
 
     /// Returns the next item, or `None` if it is incomplete. After an error, every further call
@@ -201,33 +253,58 @@ impl StreamDecoder {
             self.state = State::Failed(e);
             self.chunks.clear();
             self.partial = BytesMut::new();
+            self.lanes.clear();
         }
         item
     }
 
     fn step(&mut self) -> Decoded<Option<StreamItem>> {
-        if let State::Handshake = self.state {
-            return self.handshake();
-        }
-        if let State::Length = self.state {
-            let Some(length) = self.take(4) else { return Ok(None) };
-            let length = Reader::new(length).i32("frame length")?;
-            if length == GRACEFUL_CLOSE {
-                self.state = State::Closed;
-                self.chunks.clear();
-                return Ok(Some(StreamItem::GracefulClose));
+        loop {
+            match self.state {
+                State::Handshake => return self.handshake(),
+                State::Length => {
+                    let Some(length) = self.take(4) else { return Ok(None) };
+                    let length = Reader::new(length).i32("frame length")?;
+                    if length == GRACEFUL_CLOSE {
+                        self.state = State::Closed;
+                        self.chunks.clear();
+                        return Ok(Some(StreamItem::GracefulClose));
+                    }
+                    self.state = match SliceHeader::from_frame_length(length) {
+                        Some(header) => State::Slice(header),
+                        None => State::Frame { length: self.checked_length(length)? },
+                    };
+                }
+                State::Frame { length } => {
+                    let Some(frame) = self.take(length) else { return Ok(None) };
+                    self.state = State::Length;
+                    return Ok(Some(StreamItem::Frame(frame)));
+                }
+                State::Slice(header) => {
+                    let Some(slice) = self.take(header.length.into()) else { return Ok(None) };
+                    self.state = State::Length;
+                    if let Some(frame) = self.join(header, &slice)? {
+                        return Ok(Some(StreamItem::Frame(frame)));
+                    }
+                }
+                State::Failed(e) => return Err(e),
+                State::Closed => return Ok(None),
             }
-            self.state = State::Frame { length: self.checked_length(length)? };
         }
-        match self.state {
-            State::Frame { length } => {
-                let Some(frame) = self.take(length) else { return Ok(None) };
-                self.state = State::Length;
-                Ok(Some(StreamItem::Frame(frame)))
-            }
-            State::Failed(e) => Err(e),
-            State::Closed | State::Handshake | State::Length => Ok(None),
+    }
+
+    /// Adds a slice to the frame of its lane, and returns that frame if it is complete.
+    #[cold]
+    fn join(&mut self, header: SliceHeader, slice: &[u8]) -> Decoded<Option<Bytes>> {
+        self.lanes.resize(SliceHeader::LANES.into(), BytesMut::new());
+        let frame = &mut self.lanes[usize::from(header.lane)];
+        let length = frame.len() + slice.len();
+        if length > self.max_frame {
+            let kind = DecodeErrorKind::TooLong(length as u64);
+            return Err(DecodeError { what: "sliced frame", kind, at: self.position });
         }
+        frame.extend_from_slice(slice);
+        Ok(header.is_last.then(|| core::mem::take(frame).freeze()))
     }
 
     fn checked_length(&self, length: i32) -> Decoded<usize> {

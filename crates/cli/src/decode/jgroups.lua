@@ -388,6 +388,12 @@ function jgroups.dissector(tvb, pinfo, tree)
       node:add(F.close, tvb(pos, 4), "graceful close")
       pinfo.cols.protocol = "JGroups"
       pos = pos + 4
+    elseif tvb(pos, 1):uint() >= 0x80 and tvb(pos, 1):uint() <= 0x83 then
+      local size = 4 + tvb(pos + 2, 2):uint()
+      if left < size then return wait(size - left) end
+      tree:add(jgroups, tvb(pos, size), "rgroups slice of a frame")
+      pinfo.cols.protocol = "JGroups"
+      pos = pos + size
     elseif n <= 0 or n > MAX_FRAME then
       local node = tree:add(jgroups, tvb(pos), "JGroups")
       node:add_proto_expert_info(malformed, "invalid frame length " .. n)

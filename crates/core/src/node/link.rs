@@ -3,10 +3,13 @@
 //! Two members keep one connection between them. If both connect at the same time, one connection
 //! is rejected, and its frames are retransmitted on the surviving one.
 
+use super::RawOp;
 use super::frames::StreamFrame;
 use super::out::Out;
 use crate::stack::net::ConnId;
+use crate::types::capabilities::is_rgroups;
 use crate::wire::tcp::StreamDecoder;
+use crate::wire::{Address, Context, Frame, FrameBody};
 use crate::{DropReason, Time};
 use alloc::collections::VecDeque;
 use bytes::Bytes;
@@ -140,6 +143,30 @@ pub(super) enum Phase {
     Established,
 }
 
+/// The implementation at the other end of a connection, as its first frame shows. The destination of
+/// a frame would not show it, because another process may have taken over the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Implementation {
+    Unknown,
+    Rgroups,
+    Other,
+}
+
+impl Implementation {
+    #[cold]
+    pub(super) fn of_sender(wire: Context, frame: Bytes) -> Self {
+        let sender = Frame::decode_in(wire, frame).ok().and_then(|frame| match frame.body {
+            FrameBody::Single(message) => message.src,
+            FrameBody::List { src, .. } => src,
+        });
+        if sender.as_ref().and_then(Address::uuid).is_some_and(is_rgroups) {
+            Self::Rgroups
+        } else {
+            Self::Other
+        }
+    }
+}
+
 /// A connection.
 #[derive(Debug)]
 pub(super) struct Link {
@@ -151,6 +178,7 @@ pub(super) struct Link {
     /// The time of the last write or read.
     pub(super) used: Time,
     pub(super) decoder: StreamDecoder,
+    pub(super) implementation: Implementation,
     /// Bytes handed to the driver and not yet written.
     pub(super) in_flight: usize,
     /// Frames to retransmit on the peer's connection if the peer rejects this one.
@@ -160,17 +188,33 @@ pub(super) struct Link {
 impl Link {
     /// Creates an incoming connection whose handshake is complete.
     pub(super) fn accepted(conn: ConnId, order: u64, decoder: StreamDecoder, since: Time) -> Self {
-        let (origin, phase) = (Origin::Incoming(order), Phase::Established);
-        let (used, in_flight, resend_buffer) = (since, 0, ResendBuffer::default());
-        Self { conn, origin, phase, since, used, decoder, in_flight, resend_buffer }
+        Self::new(conn, Origin::Incoming(order), Phase::Established, decoder, since)
     }
 
     /// Creates an outgoing connection that is being opened.
     pub(super) fn connecting(conn: ConnId, max_frame: usize, since: Time) -> Self {
-        let (origin, phase) = (Origin::Outgoing, Phase::Connecting);
         let decoder = StreamDecoder::connector(max_frame);
-        let (used, in_flight, resend_buffer) = (since, 0, ResendBuffer::default());
-        Self { conn, origin, phase, since, used, decoder, in_flight, resend_buffer }
+        Self::new(conn, Origin::Outgoing, Phase::Connecting, decoder, since)
+    }
+
+    fn new(
+        conn: ConnId,
+        origin: Origin,
+        phase: Phase,
+        decoder: StreamDecoder,
+        since: Time,
+    ) -> Self {
+        Self {
+            conn,
+            origin,
+            phase,
+            since,
+            used: since,
+            decoder,
+            implementation: Implementation::Unknown,
+            in_flight: 0,
+            resend_buffer: ResendBuffer::default(),
+        }
     }
 
     /// Passes a frame to the driver, or drops it if the send queue is full.
@@ -191,7 +235,9 @@ impl Link {
             // If the buffer is full, the reliable protocols recover the frame.
             let _buffered = self.resend_buffer.push(frame.clone());
         }
-        out.write(self.conn, frame.bytes, frame.class);
+        let StreamFrame { bytes, class } = frame;
+        let may_slice = self.implementation == Implementation::Rgroups;
+        out.raw.push_back(RawOp::Write { conn: self.conn, bytes, class, may_slice });
     }
 
     /// Returns whether the send queue can take `frame`.

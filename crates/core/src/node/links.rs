@@ -14,7 +14,7 @@
 //! bounded queue.
 
 use super::frames::StreamFrame;
-use super::link::{Down, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
+use super::link::{Down, Implementation, Link, LinkConfig, LinkEvent, Origin, Phase, ResendBuffer};
 use super::non_members::{NonMember, Usage};
 use super::out::Out;
 use super::peer::{IncomingDecision, Peer, State, Unidentified};
@@ -374,6 +374,9 @@ impl Links {
             match link.decoder.next_item() {
                 Ok(Some(StreamItem::Frame(bytes))) => {
                     frames = true;
+                    if link.implementation == Implementation::Unknown {
+                        link.implementation = Implementation::of_sender(out.wire, bytes.clone());
+                    }
                     sink(LinkEvent::Frame { peer, bytes });
                 }
                 Ok(Some(StreamItem::GracefulClose)) => break Some(Down::Graceful),

@@ -63,7 +63,7 @@ impl Out {
     }
 
     pub(super) fn write(&mut self, conn: ConnId, bytes: Bytes, class: TrafficClass) {
-        self.raw.push_back(RawOp::Write { conn, bytes, class });
+        self.raw.push_back(RawOp::Write { conn, bytes, class, may_slice: false });
     }
 
     #[cold]

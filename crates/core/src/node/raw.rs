@@ -95,6 +95,8 @@ pub enum RawOp {
         bytes: Bytes,
         /// Which queued frames it may overtake.
         class: TrafficClass,
+        /// Whether the peer of this connection reads [slices](super::WriteQueue::slice_next).
+        may_slice: bool,
     },
     /// Closes a connection.
     Close {

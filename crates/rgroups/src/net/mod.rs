@@ -4,6 +4,7 @@
 //! in-process hub, plus listeners and stream connections. It converts readiness into [`RawEvent`]s
 //! and executes [`RawOp`]s. Only [`Net::wait`] blocks. Socket errors are counted and never fatal.
 
+mod backlog_limit;
 pub(crate) mod bind;
 pub(crate) mod faults;
 pub(crate) mod hub;
@@ -587,8 +588,8 @@ impl Net {
                 let blackhole = self.faults.blocks_stream(to);
                 self.streams.connect(conn, port, to, blackhole, &mut self.counters);
             }
-            RawOp::Write { conn, bytes, class } => {
-                self.streams.write(conn, bytes, class, &mut self.counters)
+            RawOp::Write { conn, bytes, class, may_slice } => {
+                self.streams.write(conn, bytes, class, may_slice, &mut self.counters)
             }
             RawOp::Close { conn, how } => self.streams.close(conn, how),
             RawOp::Finished => self.streams.finish(),

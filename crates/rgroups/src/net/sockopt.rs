@@ -2,6 +2,7 @@
 
 #![allow(unsafe_code)]
 
+use super::backlog_limit::SocketState;
 use socket2::Socket;
 use std::ffi::c_int;
 use std::io;
@@ -88,6 +89,39 @@ pub(super) fn set_user_timeout(socket: &Socket, timeout: Duration) -> io::Result
 pub(super) fn limit_unsent(stream: &mio::net::TcpStream, bytes: usize) {
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes as u32);
+}
+
+/// Returns what the kernel knows about the output of a TCP connection. Needs Linux 4.10.
+#[cfg(all(target_os = "linux", not(rgroups_portable)))]
+pub(super) fn output_state(stream: &mio::net::TcpStream) -> Option<SocketState> {
+    let raw = std::os::fd::AsRawFd::as_raw_fd(stream);
+    // SAFETY: the structure consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    let mut backlog: c_int = 0;
+    // SAFETY: the socket is open. The kernel writes at most `length` bytes to `info`, and one integer
+    // to each of `length` and `backlog`.
+    let has_failed = unsafe {
+        let info = (&raw mut info).cast();
+        libc::getsockopt(raw, libc::IPPROTO_TCP, libc::TCP_INFO, info, &raw mut length) != 0
+            || libc::ioctl(raw, libc::TIOCOUTQ, &raw mut backlog) != 0
+    };
+    let needed = std::mem::offset_of!(libc::tcp_info, tcpi_sndbuf_limited);
+    if has_failed || (length as usize) < needed {
+        return None;
+    }
+    Some(SocketState {
+        acked: info.tcpi_bytes_acked,
+        backlog: backlog as usize,
+        unsent: info.tcpi_notsent_bytes as usize,
+        min_rtt: Duration::from_micros(info.tcpi_min_rtt.into()),
+        waited_for_receiver: Duration::from_micros(info.tcpi_rwnd_limited),
+    })
+}
+
+#[cfg(any(not(target_os = "linux"), rgroups_portable))]
+pub(super) fn output_state(_: &mio::net::TcpStream) -> Option<SocketState> {
+    None
 }
 
 /// Makes `socket` receive only the multicast groups that it has joined, which is the default except

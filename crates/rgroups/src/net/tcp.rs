@@ -4,6 +4,7 @@
 //! No connection blocks another: each has its own write queue, and reads are round-robin. An accept
 //! error never stops a listener; when file descriptors run out, accepting pauses briefly.
 
+use super::backlog_limit::POLL_INTERVAL;
 use super::bind::LocalIp;
 use super::faults::Faults;
 use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
@@ -113,6 +114,9 @@ pub(crate) struct Streams {
     /// The connections that return to `readable` at `postponed_until`.
     postponed: ConnSet,
     postponed_until: Option<Instant>,
+    /// The connections that [hold output back](Conn::is_held). They return to `dirty` at `held_until`.
+    held: ConnSet,
+    held_until: Option<Instant>,
     /// The buffer for iterating over `readable` or `dirty`.
     scratch: Vec<ConnId>,
     events: VecDeque<RawEvent>,
@@ -174,6 +178,8 @@ impl Streams {
             throttle: Throttle::default(),
             postponed: ConnSet::default(),
             postponed_until: None,
+            held: ConnSet::default(),
+            held_until: None,
             scratch: Vec::new(),
             events: VecDeque::new(),
             urgent: false,
@@ -329,6 +335,7 @@ impl Streams {
             .map(|(_, at)| at)
             .chain(self.accept_paused_until)
             .chain(self.postponed_until)
+            .chain(self.held_until)
             .min()
     }
 
@@ -425,13 +432,16 @@ impl Streams {
         }
     }
 
-    /// Accepts connections, resumes postponed ones, and ends those whose deadline has passed.
+    /// Accepts connections, resumes postponed and held ones, and ends those whose deadline has passed.
     #[cold]
     fn upkeep(&mut self, counters: &mut NetCounters) {
         self.accept(counters);
         self.expire();
         if self.postponed_until.take_if(|at| *at <= Instant::now()).is_some() {
             self.postponed.0.drain(..).for_each(|id| self.readable.insert(id));
+        }
+        if self.held_until.take_if(|at| *at <= Instant::now()).is_some() {
+            self.held.0.drain(..).for_each(|id| self.dirty.insert(id));
         }
         self.needs_upkeep =
             self.listeners.iter().any(|l| l.readable) || self.next_deadline().is_some();
@@ -666,10 +676,11 @@ impl Streams {
         id: ConnId,
         bytes: Bytes,
         class: TrafficClass,
+        may_slice: bool,
         counters: &mut NetCounters,
     ) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
-        conn.push(bytes, class);
+        conn.push(bytes, class, may_slice);
         if conn.queued() > QUEUE_LIMIT {
             counters.errors += 1;
             self.remove(id);
@@ -688,7 +699,7 @@ impl Streams {
         match (conn.phase, how) {
             (Phase::Open, Closing::Orderly) => {
                 conn.phase = Phase::Draining { until, write_closed: false };
-                conn.lift_unsent_limit();
+                conn.lift_limits();
                 self.dirty.insert(id);
             }
             (Phase::Open, Closing::AfterPeer) => {
@@ -731,6 +742,11 @@ impl Streams {
                         // The kernel was out of memory (ENOBUFS). No event signals recovery, so
                         // retry in a later turn.
                         self.dirty.insert(id);
+                    }
+                    if conn.is_held() {
+                        self.held.insert(id);
+                        self.held_until.get_or_insert_with(|| Instant::now() + POLL_INTERVAL);
+                        self.needs_upkeep = true;
                     }
                     let notify = !matches!(conn.phase, Phase::Draining { .. });
                     if notify && n > 0 {

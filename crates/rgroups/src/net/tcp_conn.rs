@@ -1,5 +1,6 @@
 //! One TCP connection: its phase, write queue and reads.
 
+use super::backlog_limit::{BacklogLimit, Sample};
 use super::throttle::Throttle;
 use super::unsent_limit::UnsentLimit;
 use super::{mmsg, sockopt};
@@ -80,6 +81,11 @@ pub(crate) struct Conn {
     /// The plaintext that is neither written nor encrypted yet.
     queue: WriteQueue,
     unsent_limit: UnsentLimit,
+    backlog_limit: BacklogLimit,
+    /// Whether the last flush has ended at the backlog limit. No event tells when to continue.
+    is_held: bool,
+    /// See [`RawOp::Write::may_slice`](rgroups_core::node::RawOp::Write::may_slice).
+    may_slice: bool,
     writable: bool,
     input: Input,
     /// Set for an incoming connection of a protected member, until its peer is authenticated.
@@ -137,6 +143,9 @@ impl Conn {
             layer,
             queue: WriteQueue::default(),
             unsent_limit: UnsentLimit::new(Instant::now()),
+            backlog_limit: BacklogLimit::default(),
+            is_held: false,
+            may_slice: false,
             writable: true,
             input: Input::Unknown,
             unauthenticated: None,
@@ -175,7 +184,8 @@ impl Conn {
         self.queue.len()
     }
 
-    pub(crate) fn push(&mut self, bytes: Bytes, class: TrafficClass) {
+    pub(crate) fn push(&mut self, bytes: Bytes, class: TrafficClass, may_slice: bool) {
+        self.may_slice |= may_slice;
         if !matches!(self.phase, Phase::Muted { .. }) {
             self.queue.push(bytes, class);
         }
@@ -183,7 +193,8 @@ impl Conn {
 
     /// Lets the kernel take the queue of a closing connection, because it continues to send after
     /// the socket is closed.
-    pub(crate) fn lift_unsent_limit(&mut self) {
+    pub(crate) fn lift_limits(&mut self) {
+        self.backlog_limit = BacklogLimit::default();
         if let Some(stream) = self.stream.as_deref() {
             sockopt::limit_unsent(stream, UnsentLimit::MAX);
             self.writable = true;
@@ -217,13 +228,19 @@ impl Conn {
         let open = matches!(self.phase, Phase::Open | Phase::Draining { .. });
         let has_output = match &self.layer {
             Layer::Tls(session) if !session.is_established() => session.wants_write(),
-            _ => !self.queue.is_empty() || self.has_tls_output(),
+            _ => !self.queue.is_empty() && !self.is_held || self.has_tls_output(),
         };
         open && self.writable && has_output
     }
 
+    /// Returns whether the [`BacklogLimit`] holds output back, so that the caller must flush again later.
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held
+    }
+
     /// Writes as much as the kernel accepts, and returns the number of plaintext bytes that have left the queue.
     pub(crate) fn flush(&mut self, system_calls: &mut u64) -> io::Result<usize> {
+        self.is_held = false;
         let Some(stream) = self.stream.as_deref_mut() else { return Ok(0) };
         match self.phase {
             Phase::Open | Phase::Draining { .. } => {}
@@ -241,9 +258,26 @@ impl Conn {
         }
         let mut written = 0;
         while self.writable && (!self.queue.is_empty() || matches!(self.layer, Layer::Tls(_))) {
+            let slice_size = self.backlog_limit.slice_size();
+            if let Some(size) = slice_size
+                && !self.queue.is_empty()
+                && !matches!(&self.layer, Layer::Tls(session) if session.wants_write())
+            {
+                if !self.queue.is_next_urgent()
+                    && sample(stream, system_calls).is_some_and(|s| !self.backlog_limit.admit(s))
+                {
+                    self.is_held = true;
+                    break;
+                }
+                if self.may_slice {
+                    self.queue.slice_next(size);
+                }
+            }
             let mut slices = [IoSlice::new(&[]); SLICES];
             let batch_size = match &self.layer {
                 Layer::Tls(session) if session.wants_write() => 0,
+                // One frame or slice.
+                _ if slice_size.is_some() => 1,
                 // TLS takes what it is offered, whether or not the kernel does.
                 Layer::Tls(_) => self.unsent_limit.bytes(),
                 Layer::PlainUnchecked | Layer::Plain => usize::MAX,
@@ -275,8 +309,7 @@ impl Conn {
             };
             match result {
                 Ok(n) => {
-                    written += n;
-                    self.queue.advance(n);
+                    written += self.queue.advance(n);
                     self.unsent_limit.record_write(n);
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.writable = false,
@@ -285,6 +318,12 @@ impl Conn {
                 Err(e) if e.raw_os_error() == Some(ENOBUFS) => return Ok(written),
                 Err(e) => return Err(e),
             }
+        }
+        if matches!(self.phase, Phase::Open)
+            && self.backlog_limit.record_flush(written, !self.writable)
+            && let Some(sample) = sample(stream, system_calls)
+        {
+            self.backlog_limit.update(sample);
         }
         if let Phase::Draining { write_closed: write_closed @ false, .. } = &mut self.phase
             && self.queue.is_empty()
@@ -409,6 +448,13 @@ impl Conn {
             (Err(e), _) => Some(Err(e)),
         }
     }
+}
+
+#[cold]
+fn sample(stream: &TcpStream, system_calls: &mut u64) -> Option<Sample> {
+    let state = sockopt::output_state(stream)?;
+    *system_calls += 2;
+    Some(Sample::now(state))
 }
 
 /// Removes the content of a shared buffer.

@@ -11,7 +11,7 @@ const LOOPBACK: LocalIp = LocalIp { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 
 const MONITOR: Listener = Listener::new(100, 3);
 
 fn write(conn: ConnId, bytes: Bytes) -> RawOp {
-    RawOp::Write { conn, bytes, class: TrafficClass::Ordered }
+    RawOp::Write { conn, bytes, class: TrafficClass::Ordered, may_slice: false }
 }
 
 fn udp(group: Option<SocketAddr>) -> Net {
@@ -237,7 +237,10 @@ fn urgent_frame_overtakes_what_the_peer_has_no_window_for() {
         a.apply(Time::ZERO, write(conn, vec![0; 60_000].into()));
     }
     a.flush();
-    a.apply(Time::ZERO, RawOp::Write { conn, bytes: "!".into(), class: TrafficClass::Urgent });
+    a.apply(
+        Time::ZERO,
+        RawOp::Write { conn, bytes: "!".into(), class: TrafficClass::Urgent, may_slice: false },
+    );
     let mut position = None;
     assert!(run(&mut a, &mut b, |_, events_b| {
         let chunks = events_b.iter().filter_map(|event| match event {

@@ -280,7 +280,9 @@ impl Streams {
             RawOp::Connect { conn, port, to } => {
                 self.connect((host, incarnation), conn, port, to, cx)
             }
-            RawOp::Write { conn, bytes, class } => self.write(incarnation, conn, bytes, class, cx),
+            RawOp::Write { conn, bytes, class, .. } => {
+                self.write(incarnation, conn, bytes, class, cx)
+            }
             RawOp::Close { conn, how } => {
                 if let Some(&(id, end)) = self.ends.get(&(incarnation, conn)) {
                     let how = match how {

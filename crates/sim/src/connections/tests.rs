@@ -79,6 +79,7 @@ impl Pair {
                 conn: CONN,
                 bytes: Bytes::from_static(bytes),
                 class: TrafficClass::Ordered,
+                may_slice: false,
             },
         );
     }
@@ -261,7 +262,16 @@ fn urgent_frame_waits_only_for_the_unsent_bytes_of_the_kernel() {
     for _ in 0..900 {
         t.write(&[0; 1024]);
     }
-    t.op(A, PROCESS_A, RawOp::Write { conn: CONN, bytes: "!".into(), class: TrafficClass::Urgent });
+    t.op(
+        A,
+        PROCESS_A,
+        RawOp::Write {
+            conn: CONN,
+            bytes: "!".into(),
+            class: TrafficClass::Urgent,
+            may_slice: false,
+        },
+    );
     t.run(SECOND);
     let received = t.received();
     assert_eq!(received.len(), 900 * 1024 + 1, "the link stays busy");

@@ -197,8 +197,13 @@ impl Client {
         }
         // Opening a connection takes a commit, which may be slow.
         let factor = 3 << self.connect_timeouts.min(MAX_CONNECT_DOUBLINGS);
-        let has_timed_out = matches!(self.link, Link::Connecting(_, since)
-            if now > since + self.cx.config.silence() * factor);
+        let has_timed_out = match self.link {
+            Link::Connecting((member, ..), since) => {
+                let round_trip = self.cx.network().peers.round_trip(member);
+                now > since + (self.cx.config.silence() + round_trip) * factor
+            }
+            Link::Down | Link::Up(_) | Link::Suspended(_) => false,
+        };
         self.connect_timeouts += u32::from(has_timed_out);
         if leader == self.target() && !has_timed_out {
             return;

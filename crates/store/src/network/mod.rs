@@ -6,6 +6,7 @@
 mod choice;
 mod fuzzing;
 mod peers;
+mod round_trip;
 mod stores;
 mod stream;
 #[cfg(test)]
@@ -20,8 +21,9 @@ use rgroups_wire::Uuid;
 pub use self::fuzzing::fuzz_network;
 pub(crate) use self::peers::{Live, Peers};
 pub(crate) use self::stores::{KnownStore, Standing};
+pub(crate) use self::stream::Position;
 use self::stream::{Receiver, Sender};
-use crate::message::{Frame, Lane, Message, Presence, decode, encode};
+use crate::message::{Frame, Lane, Message, Presence, Timing, decode, encode};
 use crate::{Config, Datagram, Priority, Time, ViewMember};
 
 /// The connection to one peer.
@@ -88,6 +90,17 @@ impl Network {
         self.links.get(&to).and_then(|link| link.senders.get(&lane)).map_or(0, Sender::backlog)
     }
 
+    /// Returns the end of the last message on a stream.
+    pub(crate) fn end(&self, to: Uuid, lane: Lane) -> Option<Position> {
+        Some(self.links.get(&to)?.senders.get(&lane)?.end())
+    }
+
+    /// Returns whether the message that ends at `end` is still on its way. A stream that makes no
+    /// progress is [reset](Self::reset_stalled).
+    pub(crate) fn is_in_transit(&self, to: Uuid, end: Position) -> bool {
+        self.links.get(&to).is_some_and(|link| link.senders.values().any(|s| s.is_before(end)))
+    }
+
     fn transmit(&mut self, to: Uuid, frame: &Frame) {
         self.transmit_via(to, self.links.get(&to).and_then(|link| link.via), frame);
     }
@@ -133,17 +146,23 @@ impl Network {
         }
         let link = self.links.entry(from).or_default();
         let is_pinged = link.pinged_at.is_some_and(|at| now < at + self.silence);
-        if !is_pinged && !matches!(frame, Frame::Ping(_) | Frame::Pong(_)) {
+        if !is_pinged && !matches!(frame, Frame::Ping(..) | Frame::Pong(..)) {
             // Only the peer tests the link, so its choice of the route applies.
             link.via = via;
         }
         let mut messages = Vec::new();
         match frame {
-            Frame::Ping(presence) => {
+            Frame::Ping(presence, timing) => {
                 self.peers.update(from, presence);
-                self.transmit_via(from, via, &Frame::Pong(self.peers.own().clone()));
+                if !is_pinged && let Some(round_trip) = self.peers.round_trip_mut(from) {
+                    round_trip.adopt(timing.round_trip);
+                }
+                self.transmit_via(from, via, &Frame::Pong(self.peers.own().clone(), timing.sent));
             }
-            Frame::Pong(presence) => {
+            Frame::Pong(presence, sent) => {
+                if let Some(round_trip) = self.peers.round_trip_mut(from) {
+                    round_trip.record(sent, now);
+                }
                 link.answered_at = Some(now);
                 if via.is_none() {
                     link.unanswered_since = None;
@@ -226,7 +245,8 @@ impl Network {
                 via = others.get(self.relay_turn % others.len().max(1)).copied();
                 link.via = link.via.and(via);
             }
-            let frame = Frame::Ping(self.peers.own().clone());
+            let timing = Timing { sent: now, round_trip: self.peers.round_trip(member) };
+            let frame = Frame::Ping(self.peers.own().clone(), timing);
             self.transmit_via(member, None, &frame);
             if via.is_some() {
                 self.transmit_via(member, via, &frame);
@@ -242,7 +262,8 @@ impl Network {
         }
         self.links.retain(|member, link| {
             let before = link.senders.len();
-            link.senders.retain(|_, sender| sender.stalled_for(now) < self.silence * 3);
+            let timeout = self.silence * 3 + self.peers.round_trip(*member) * 2;
+            link.senders.retain(|_, sender| sender.stalled_for(now) < timeout);
             if link.senders.len() < before {
                 reset.push(*member);
             }

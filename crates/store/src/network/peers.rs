@@ -6,6 +6,7 @@ use std::time::Duration;
 use rgroups_wire::Uuid;
 
 use super::choice::Tie;
+use super::round_trip::RoundTrip;
 use crate::message::{CopyInfo, Holding, Identity, Leading, Life, Presence, ReplicaInfo, Seat};
 use crate::replica::types::NodeId;
 use crate::{Time, ViewMember};
@@ -20,6 +21,7 @@ struct Peer {
     presence: Presence,
     /// When its last datagram arrived.
     heard: Time,
+    round_trip: RoundTrip,
 }
 
 /// A replica that is not silent.
@@ -154,9 +156,21 @@ impl Peers {
         }
     }
 
+    /// Returns the estimated round trip to `member`, or zero if it is unknown.
+    pub(crate) fn round_trip(&self, member: Uuid) -> Duration {
+        self.peers.get(&member).map_or(Duration::ZERO, |peer| peer.round_trip.estimate())
+    }
+
+    pub(super) fn round_trip_mut(&mut self, member: Uuid) -> Option<&mut RoundTrip> {
+        self.peers.get_mut(&member).map(|peer| &mut peer.round_trip)
+    }
+
+    /// Returns whether `member` has stopped, or has sent nothing for the [silence](crate::Config::silence)
+    /// and a round trip. What makes a round trip long also makes the arrivals irregular.
     pub(crate) fn is_silent(&self, member: Uuid, now: Time) -> bool {
-        self.has_stopped(member)
-            || self.quiet_for(member, now).is_none_or(|quiet| quiet > self.silence)
+        let Some(peer) = self.peers.get(&member) else { return true };
+        let is_quiet = now > peer.heard + self.silence + peer.round_trip.estimate();
+        peer.presence.life == Life::Stopped || is_quiet && member != self.local
     }
 
     pub(crate) fn has_stopped(&self, member: Uuid) -> bool {

@@ -29,10 +29,20 @@ const ACK_EVERY: u32 = 64;
 const MIN_PROBE_DELAY: Duration = Duration::from_millis(40);
 const MAX_PROBE_DELAY: Duration = Duration::from_millis(320);
 
+/// A place in one of this member's streams.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    stream: u64,
+    offset: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Sender {
     stream: u64,
     unsent: BytesMut,
+    /// The bytes that have been pushed, and those that are acknowledged.
+    pushed: u64,
+    acknowledged: u64,
     /// The chunks from `first` on.
     in_flight: VecDeque<(Bytes, ChunkState)>,
     first: u64,
@@ -57,6 +67,8 @@ impl Sender {
         Self {
             stream,
             unsent: BytesMut::new(),
+            pushed: 0,
+            acknowledged: 0,
             in_flight: VecDeque::new(),
             first: 0,
             transmission: 0,
@@ -69,6 +81,17 @@ impl Sender {
     pub(super) fn push(&mut self, message: &[u8]) {
         self.unsent.put_u32(message.len() as u32);
         self.unsent.put_slice(message);
+        self.pushed += 4 + message.len() as u64;
+    }
+
+    /// Returns the end of the last message.
+    pub(super) fn end(&self) -> Position {
+        Position { stream: self.stream, offset: self.pushed }
+    }
+
+    /// Returns whether this stream has yet to deliver bytes before `position`.
+    pub(super) fn is_before(&self, position: Position) -> bool {
+        self.stream == position.stream && self.acknowledged < position.offset
     }
 
     /// Returns the bytes that wait for the window.
@@ -99,7 +122,9 @@ impl Sender {
         let count = ack.next.checked_sub(self.first).filter(|n| *n <= self.in_flight.len() as u64);
         let Some(count) = count.filter(|_| ack.stream == self.stream) else { return };
         if count > 0 {
-            self.in_flight.drain(..count as usize);
+            for (bytes, _) in self.in_flight.drain(..count as usize) {
+                self.acknowledged += bytes.len() as u64;
+            }
             self.first = ack.next;
             self.note_progress(now);
         }

@@ -9,7 +9,9 @@ use rgroups_wire::Uuid;
 
 use super::Network;
 use super::stream::{Receiver, Sender};
-use crate::message::{Ack, Chunk, Frame, Lane, Life, Message, Presence, ToClient, ToLeader};
+use crate::message::{
+    Ack, Chunk, Frame, Lane, Life, Message, Presence, Timing, ToClient, ToLeader,
+};
 use crate::state::Operation;
 use crate::{Config, Time};
 
@@ -84,21 +86,22 @@ fn stream_stalls_if_the_receiver_has_forgotten_it() {
 
 fn vectors() -> Vec<(Frame, &'static [u8])> {
     let presence = Presence { version: 5, life: Life::Leaving, replica: None };
+    let timing = Timing { sent: Duration::from_secs(7), round_trip: Duration::from_nanos(9) };
     let chunk = Chunk { stream: 2, seq: 300, transmission: 4, bytes: Bytes::from_static(b"ab") };
     let ack = Ack { stream: 2, next: 3, received: vec![5], transmission: 9 };
     let request = ToLeader::Request { id: 8, floor: 6, op: Operation::Release(4) };
     vec![
-        (Frame::Ping(presence), b"\x02\x00\x05\x01\x00"),
-        (Frame::Message(Message::ToLeader(7, request)), b"\x02\x03\x00\x07\x01\x08\x06\x02\x04"),
+        (Frame::Ping(presence, timing), b"\x03\x00\x05\x01\x00\x07\x00\x00\x09"),
+        (Frame::Message(Message::ToLeader(7, request)), b"\x03\x03\x00\x07\x01\x08\x06\x02\x04"),
         (
             Frame::Message(Message::ToClient(7, ToClient::Grant(8, Some(9)))),
-            b"\x02\x03\x01\x07\x02\x08\x01\x09",
+            b"\x03\x03\x01\x07\x02\x08\x01\x09",
         ),
-        (Frame::Chunk(Lane::Data, chunk), b"\x02\x04\x01\x02\xac\x02\x04\x02ab"),
-        (Frame::Ack(Lane::Bulk, ack), b"\x02\x05\x02\x02\x03\x01\x05\x09"),
+        (Frame::Chunk(Lane::Data, chunk), b"\x03\x04\x01\x02\xac\x02\x04\x02ab"),
+        (Frame::Ack(Lane::Bulk, ack), b"\x03\x05\x02\x02\x03\x01\x05\x09"),
         (
             Frame::Relay(Uuid::new(1, 2), Bytes::from_static(b"x")),
-            b"\x02\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01x",
+            b"\x03\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01x",
         ),
     ]
 }

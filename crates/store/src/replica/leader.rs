@@ -331,10 +331,14 @@ impl Leader {
                 continue;
             };
             let quiet = now.saturating_sub(heard);
-            if quiet > with_drift(session.lease)
-                && (quiet > MIN_PATIENCE.max(session.lease * 2)
-                    || !self.cx.network().peers.is_in_view(session.member))
-            {
+            if quiet <= with_drift(session.lease) {
+                continue;
+            }
+            let network = self.cx.network();
+            let round_trip = network.peers.round_trip(session.member);
+            let is_in_view = network.peers.is_in_view(session.member);
+            drop(network);
+            if !is_in_view || quiet > MIN_PATIENCE.max(session.lease * 2) + round_trip {
                 self.close(*id);
             }
         }

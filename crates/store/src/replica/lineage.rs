@@ -114,7 +114,8 @@ impl Replica {
             let mut copies = peers.replicas(now).filter_map(|live| live.info.copy());
             let is_late =
                 copies.any(|copy| copy.is_established && copy.identity.id != node.identity.id);
-            let is_overdue = now > node.started_at + node.election_time() * FOUNDING_TIMEOUT;
+            let is_overdue =
+                now > node.started_at + node.election_time(peers, now) * FOUNDING_TIMEOUT;
             let is_futile = is_late || is_overdue && self.founders(peers, now).is_some();
             return is_futile.then_some(Decision::Abandon);
         }

@@ -16,12 +16,13 @@ use super::log::Log;
 use super::machine::{Machine, apply_entry};
 use super::progress::{self, Progress};
 use super::seats::{Candidate, Seats, Step};
-use super::timers::{RoundTrip, Timeout, Timers};
+use super::timers::{Delays, RoundTrip, Timeout, Timers};
 use super::transport::Transport;
 use super::types::{LogId, NOBODY, NodeId, Payload, Raft, RaftMetrics, StoredMembership, Vote};
 use super::{CAUGHT_UP, ReplicaInput};
 use crate::context::Context;
 use crate::message::{CopyInfo, Holding, Identity, Leading, RaftRequest, Seat, encode};
+use crate::network::Peers;
 use crate::state::{Batch, Command, Snapshot};
 use crate::storage::{Storage, Stored};
 use crate::{CheckScope, Config, Notice, ReplicaConfig, Time, runtime};
@@ -286,8 +287,21 @@ impl RaftNode {
     }
 
     /// Returns the election timeout, extended by the measured round trip and sync time.
-    pub(super) fn election_time(&self) -> Duration {
-        self.cx.config.election_timeout + self.timers.allowance(self.cx.sync_timer.sync_time())
+    pub(super) fn election_time(&self, peers: &Peers, now: Time) -> Duration {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        self.cx.config.election_timeout + self.timers.allowance(self.delays(&metrics, peers, now))
+    }
+
+    fn delays(&self, metrics: &RaftMetrics, peers: &Peers, now: Time) -> Delays {
+        let leader = metrics.current_leader.and_then(|id| peers.member_of(id));
+        let voters =
+            metrics.membership_config.voter_ids().filter_map(|id| peers.reachable(id, now));
+        let to_voters = voters.map(|voter| peers.round_trip(voter.member)).max();
+        Delays {
+            sync_time: self.cx.sync_timer.sync_time(),
+            to_leader: leader.map_or(Duration::ZERO, |member| peers.round_trip(member)),
+            to_voters: to_voters.unwrap_or_default(),
+        }
     }
 
     /// Notes a request of another node before Raft gets it. A follower refuses to replace a leader
@@ -324,7 +338,8 @@ impl RaftNode {
     }
 
     fn poll_timers(&mut self, metrics: &RaftMetrics, now: Time) {
-        match self.timers.poll(metrics, self.cx.sync_timer.sync_time(), now) {
+        let delays = self.delays(metrics, &self.cx.network().peers, now);
+        match self.timers.poll(metrics, delays, now) {
             None => {}
             Some(Timeout::Campaign) => {
                 self.end_leader_lease(metrics.vote);
@@ -454,7 +469,8 @@ impl RaftNode {
         let sets = metrics.membership_config.membership().get_joint_config();
         // A seat is vacant until the change that fills it is complete.
         let has_vacancy = seats.has_vacancy() || !is_committed || sets.len() > 1;
-        let has_stalled = self.progress.stalled_for(metrics, now) > self.cx.config.stall_timeout();
+        let stalled_for = self.progress.stalled_for(metrics, self.cx.is_sending_entries(), now);
+        let has_stalled = stalled_for > self.cx.config.stall_timeout();
         let lags = progress::lags(metrics, &self.cx.network().peers);
         let mut leading = Leading { has_vacancy, has_stalled, lags, ..Leading::default() };
         let check_scope = self.cx.host.check_scope();

@@ -9,18 +9,31 @@ use crate::network::Peers;
 /// The progress of the log during one epoch.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The index of the last applied entry, and since when later ones have been waiting.
-    waiting: Option<(Option<u64>, Time)>,
+    /// The index of the last applied entry, and for how long later ones have been waiting.
+    waiting: Option<(Option<u64>, Duration)>,
+    checked_at: Time,
 }
 
 impl Progress {
-    /// Returns how long entries have been waiting without any of them being applied.
-    pub(super) fn stalled_for(&mut self, metrics: &RaftMetrics, now: Time) -> Duration {
+    /// Returns how long entries have been waiting without any of them being applied. The time in
+    /// which the leader `is_sending` them does not count, because a slow link is not a stall.
+    pub(super) fn stalled_for(
+        &mut self,
+        metrics: &RaftMetrics,
+        is_sending: bool,
+        now: Time,
+    ) -> Duration {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.checked_at, now));
         let applied = metrics.last_applied.map(|id| id.index);
-        match self.waiting {
+        match &mut self.waiting {
             _ if applied >= metrics.last_log_index => self.waiting = None,
-            Some((index, since)) if index == applied => return now - since,
-            _ => self.waiting = Some((applied, now)),
+            Some((index, waited)) if *index == applied => {
+                if !is_sending {
+                    *waited += elapsed;
+                }
+                return *waited;
+            }
+            _ => self.waiting = Some((applied, Duration::ZERO)),
         }
         Duration::ZERO
     }

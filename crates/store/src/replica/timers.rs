@@ -2,8 +2,8 @@
 //!
 //! openraft's timeouts are fixed, and its leader refuses writes once a round trip exceeds them. They
 //! are therefore set far above these timers, which add the measured round trip and sync time to every
-//! wait for a response. A follower waits for no response: heartbeats leave at a fixed interval, and
-//! arrive at that interval however long they travel.
+//! wait for a response. A follower waits for no response: heartbeats leave at a fixed interval. It
+//! adds only one round trip, because a path with a long one delivers them irregularly.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,6 +31,16 @@ impl RoundTrip {
         let (sent_at, answered_at) = *lock(&self.0);
         if sent_at < start { Duration::ZERO } else { answered_at.saturating_sub(sent_at) }
     }
+}
+
+/// What slows the exchanges of a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delays {
+    pub(super) sync_time: Duration,
+    /// The round trip of the pings to the leader.
+    pub(super) to_leader: Duration,
+    /// The longest round trip of the pings to a reachable voter.
+    pub(super) to_voters: Duration,
 }
 
 /// What a node waits for.
@@ -113,19 +123,21 @@ impl Timers {
     }
 
     /// Returns the time that the network and the disks add to an election.
-    pub(super) fn allowance(&self, sync_time: Duration) -> Duration {
-        self.round_trip.since(self.resumed_at) * 2 + sync_time * SYNCS_PER_ELECTION
+    pub(super) fn allowance(&self, delays: Delays) -> Duration {
+        // A call includes the other voter's sync, but a node that has only followed has made none.
+        let round_trip = self.round_trip.since(self.resumed_at).max(delays.to_voters);
+        round_trip * 2 + delays.sync_time * SYNCS_PER_ELECTION
     }
 
     /// Follows the state of the node, and returns what is due.
     pub(super) fn poll(
         &mut self,
         metrics: &RaftMetrics,
-        sync_time: Duration,
+        delays: Delays,
         now: Time,
     ) -> Option<Timeout> {
         let has_voted = self.vote.replace(metrics.vote) != Some(metrics.vote);
-        let allowance = self.allowance(sync_time);
+        let allowance = self.allowance(delays);
         if metrics.membership_config.voter_ids().eq([metrics.id]) {
             // openraft elects a sole voter at once.
             self.since = now;
@@ -145,7 +157,7 @@ impl Timers {
         }
         let timeout = match self.wait {
             Wait::Heartbeat(leader) if leader >= metrics.vote => {
-                self.silence + self.election_timeout * self.jitter / 100
+                self.silence + delays.to_leader + self.election_timeout * self.jitter / 100
             }
             Wait::Election if !has_voted => (self.election_timeout + allowance) * self.jitter / 100,
             Wait::Heartbeat(_) | Wait::Election | Wait::Acknowledgement(_) => {

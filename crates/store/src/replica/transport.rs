@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::message::{Identity, Lane, RaftRequest, Request, Response, encoded_len};
 use crate::state::{Encoder, Snapshot, State};
 
-/// The timeout of a call to a replica that is not silent. Its disk may be slow.
+/// The timeout of a call that has reached a replica that is not silent. Its disk may be slow.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an append that only announces a commit waits for one with entries to replace it.

@@ -18,6 +18,7 @@ mod load;
 mod load_generator;
 mod members;
 mod partitions;
+mod saturation;
 mod soak;
 mod transfers;
 
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
         flood::tests(),
         hosts::tests(),
         load::tests(),
+        saturation::tests(),
         kubernetes::tests(),
         churn::tests(),
         soak::tests(),

@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use rgroups_wire::tcp::{
-    FdSock2Frame, Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
+    FdSock2Frame, Handshake, SliceHeader, StreamDecoder, StreamItem, encode_frame_length,
+    encode_graceful_close,
 };
 use rgroups_wire::{DecodeErrorKind, Encode, Version};
 use std::net::SocketAddr;
@@ -101,6 +102,40 @@ fn frame_length_is_validated() {
     assert_eq!(outcome(1001), Err(DecodeErrorKind::TooLong(1001)));
     assert_eq!(outcome(0), Err(DecodeErrorKind::BadValue));
     assert_eq!(outcome(-1), Err(DecodeErrorKind::BadValue));
+}
+
+#[test]
+fn slices_are_joined_by_lane() {
+    let first = SliceHeader { lane: 3, is_last: false, length: 2 };
+    assert_eq!(first.to_bytes(), &b"\x83\x00\x00\x02"[..]);
+    let bytes =
+        b"\x83\0\0\x02ab\x80\0\0\x01x\0\0\0\x01!\x80\x01\0\x01y\x83\x01\0\x01c\x83\x01\0\x01d";
+    for chunk in 1..=bytes.len() {
+        let mut stream = StreamDecoder::connector(3);
+        let mut items = Vec::new();
+        for piece in bytes.chunks(chunk) {
+            stream.push(Bytes::copy_from_slice(piece));
+            while let Some(item) = stream.next_item().unwrap() {
+                items.push(item);
+            }
+        }
+        assert_eq!(items, ["!", "xy", "abc", "d"].map(|text| StreamItem::Frame(text.into())));
+        assert!(!stream.is_within_item());
+    }
+}
+
+#[test]
+fn slices_are_validated() {
+    let outcome = |bytes: &'static [u8]| {
+        let mut stream = StreamDecoder::connector(3);
+        stream.push(Bytes::from_static(bytes));
+        stream.next_item().map(|_| stream.buffered()).map_err(|e| e.kind)
+    };
+    assert_eq!(outcome(b"\x80\0\0\x02ab\x80\0\0\x01c"), Ok(3));
+    assert_eq!(outcome(b"\x80\0\0\x02ab\x80\0\0\x02cd"), Err(DecodeErrorKind::TooLong(4)));
+    for header in [b"\x84\0\0\x01", b"\x80\x02\0\x01", b"\x80\x01\0\0"] {
+        assert_eq!(outcome(header), Err(DecodeErrorKind::BadValue));
+    }
 }
 
 #[test]

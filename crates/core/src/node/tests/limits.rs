@@ -4,7 +4,7 @@
 //! The tests act as the driver: they supply the socket events and inspect the requested operations.
 
 use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
-use crate::node::frames::{Packet, StreamFrame};
+use crate::node::frames::{FrameBuffer, Packet, StreamFrame};
 use crate::node::link::{LinkConfig, LinkEvent};
 use crate::node::links::Links;
 use crate::node::mesh::Mesh;
@@ -12,6 +12,7 @@ use crate::node::out::Out;
 use crate::node::{Closing, DatagramDest, Port, RawEvent, RawOp, TrafficClass};
 use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
 use crate::testing::test_stack::id;
+use crate::types::capabilities;
 use crate::wire::{Body, Frame, FrameBody, Message};
 use crate::{Priority, Time, Trace};
 use alloc::vec::Vec;
@@ -253,9 +254,31 @@ fn losing_monitor_connection_is_still_read() {
         [RawOp::Write {
             conn: outgoing,
             bytes: Bytes::from_static(b"!"),
-            class: TrafficClass::Ordered
+            class: TrafficClass::Ordered,
+            may_slice: false,
         }]
     );
+}
+
+#[test]
+fn only_frames_to_an_rgroups_process_may_be_sliced() {
+    let rgroups = capabilities::tagged(1, 2, 0);
+    for (sender, expected) in [(rgroups, true), (crate::Uuid::new(1, 2), false)] {
+        let mut out = Out::default();
+        let mut links = Links::new(Port::Transport, at(9), LinkConfig::default());
+        links.connect(Time::ZERO, at(1), &mut out);
+        let conn = ConnId(1);
+        links.on_event(Time::ZERO, RawEvent::Connected { conn }, &mut out, &mut |_| {});
+        let may_slice = |links: &mut Links, out: &mut Out| {
+            links.send(Time::ZERO, at(1), StreamFrame::ordered(Bytes::from_static(b"!")), out);
+            matches!(out.raw.pop_back(), Some(RawOp::Write { may_slice: true, .. }))
+        };
+        assert!(!may_slice(&mut links, &mut out));
+        let packet = OutFrame { src: sender, ..frame(Route::Peer(at(9)), &[1, 1]) };
+        let bytes = FrameBuffer::default().length_prefixed(Packet::Frame(&packet)).bytes;
+        links.on_event(Time::ZERO, RawEvent::Received { conn, bytes }, &mut out, &mut |_| {});
+        assert_eq!(may_slice(&mut links, &mut out), expected);
+    }
 }
 
 #[test]

@@ -214,8 +214,8 @@ impl ChannelBuilder {
     }
 
     /// Sets the time scale of the store's failure detection. A silent leader is replaced after three to
-    /// four times this. At least 100 ms, and half a round trip. Elections also allow for the measured round
-    /// trip and sync time. Default: 500 ms.
+    /// four times this. At least 100 ms. The store adds the measured round trip to its timeouts, and
+    /// in elections also the sync time. Default: 500 ms.
     ///
     /// A disk has stalled if a sync takes ten times this.
     ///

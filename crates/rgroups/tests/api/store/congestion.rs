@@ -116,6 +116,55 @@ fn bulk_transfer_gets_its_share_beside_replies_and_delays_no_write() {
 }
 
 #[test]
+fn writes_that_take_long_to_transmit_keep_the_store_available() {
+    for config in [Config::tcp([]), Config::udp()] {
+        TestNet::run(1, async |net| {
+            let [leader, follower, _other] = voters(&net, &config, 1).await;
+            let guard = follower.lock("l").lock().await.unwrap();
+            let mut statuses = follower.store_statuses().unwrap();
+            // Each entry takes 14 s to reach both followers.
+            let map = leader.map::<u32, Bytes>("large").timeout(ms(30_000));
+            let writes = async {
+                for key in 0..3 {
+                    map.put(key, Bytes::from(vec![1; 900_000])).await.unwrap();
+                }
+            };
+            let availability = async {
+                while let Some(status) = statuses.next().await {
+                    assert!(status.is_ready && status.leader == Some(leader.address()), "{status}");
+                }
+            };
+            tokio::select! {
+                biased;
+                loss = guard.lost() => panic!("the lock was lost: {loss:?}"),
+                () = availability => panic!("the follower has closed"),
+                () = writes => {}
+            }
+        });
+    }
+}
+
+#[test]
+fn locks_survive_floods_of_all_members_on_slow_udp_links() {
+    TestNet::run(1, async |net| {
+        let mut nodes = Vec::from(voters(&net, &Config::udp(), 2).await);
+        for name in ["D", "E", "F"] {
+            nodes.push(start(&net, name, &Config::udp()).await);
+        }
+        let mut guards = Vec::new();
+        for node in &nodes {
+            guards.push(node.lock(node.name()).lock().await.unwrap());
+        }
+        nodes.iter().for_each(flood);
+        let load = Load::start(&nodes[5]);
+        sleep(ms(45_000)).await;
+        let slowest = load.finish().await;
+        assert!(guards.iter().all(|guard| guard.is_lost().is_none()));
+        assert!(slowest < ms(2_500), "{slowest:?}");
+    });
+}
+
+#[test]
 fn acknowledgement_overtakes_the_multicasts_of_its_sender_on_tcp() {
     TestNet::run(1, async |net| {
         let [a, b, _c] = voters(&net, &Config::tcp([]), 100).await;

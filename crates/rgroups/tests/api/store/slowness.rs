@@ -112,3 +112,30 @@ fn leader_without_acknowledgements_steps_down_once() {
         leader.map("m").timeout(secs(5)).put(3, 3).await.unwrap();
     });
 }
+
+#[test]
+fn store_works_and_fails_over_at_round_trips_of_seconds() {
+    for (seed, round_trip) in (1..).zip([2, 3, 5, 8].map(secs)) {
+        TestNet::run(seed, async |net| {
+            let [leader, b, c] = replicas(&net, durable).await;
+            let client = Node::client(&net).await;
+            let put = async |node: &Node, value: u32, round_trips: u32| {
+                let result = node.map("m").timeout(round_trip * round_trips).put(1, value).await;
+                assert!(result.is_ok(), "write {value} at {round_trip:?}: {result:?}");
+            };
+            put(&client, 0, 1).await;
+            net.set_latency(round_trip / 2, round_trip / 50);
+            // The sudden change looks like a failure, and may cause an election.
+            put(&client, 1, 12).await;
+            sleep(round_trip * 4).await;
+            let first_term = term(&b).await;
+            for value in 2..8 {
+                put(&client, value, 4).await;
+                assert_eq!(status(&client).availability, Availability::Available);
+            }
+            assert_eq!(term(&b).await, first_term);
+            [&leader, &b, &c].into_iter().find(|node| is_leader(node)).unwrap().host.crash();
+            put(&client, 8, 14).await;
+        });
+    }
+}

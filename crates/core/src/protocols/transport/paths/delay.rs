@@ -33,8 +33,8 @@ const CEILING: Duration = Duration::from_millis(25);
 const FOREIGN_COMPETITION_AFTER: Duration = Duration::from_secs(1);
 /// The ceiling beside such a flow.
 const FOREIGN_CEILING: Duration = Duration::from_millis(200);
-/// The limit with which a flow starts to compete, in smallest windows. The loss-based window may be
-/// far too large, because a long queue drops nothing.
+/// The limit that a flow claims when it starts to compete, in smallest windows. The loss-based window
+/// may be far too large, because a long queue drops nothing.
 const COMPETING_WINDOWS: u64 = 16;
 
 /// The delay-based limit of one peer's window.
@@ -55,6 +55,9 @@ pub(super) struct DelayLimit {
 enum State {
     #[default]
     BelowTarget,
+    /// The flow has started to compete in a long queue, and doubles its limit up to `claim` bytes. The
+    /// link may instead be so slow that the smallest windows fill it, and `claim` would take seconds.
+    Claiming { claim: u64 },
     /// The delay is above the target. Packets sent from `reduce_from` on cause the next reduction.
     AboveTarget { reduce_from: Time },
     /// The delay has been at least `lowest` although the window has been minimal since `since`.
@@ -93,6 +96,12 @@ impl DelayLimit {
         let target = self.raised.map_or(TARGET.max(min_rtt / 2), |(target, _)| target);
         let delay = acked.rtt.saturating_sub(min_rtt);
         if delay <= target.max(jitter) {
+            if let State::Claiming { claim } = self.state
+                && self.limit < claim
+            {
+                self.limit += acked.bytes.min(window);
+                return;
+            }
             let additive = self.segment * acked.bytes.min(window) / window;
             // An empty queue shows spare capacity, so grow by an eighth per round trip.
             let growth = if delay < (target / 4).max(jitter / 2) {
@@ -110,12 +119,17 @@ impl DelayLimit {
             self.limit = self.limit.min(window.max(minimum));
         }
         self.state = match self.state {
-            State::BelowTarget => State::AboveTarget { reduce_from: now + INTERVAL },
+            State::BelowTarget | State::Claiming { .. } => {
+                State::AboveTarget { reduce_from: now + INTERVAL }
+            }
             waiting @ State::AboveTarget { reduce_from } if acked.sent_after < reduce_from => {
                 waiting
             }
             State::AboveTarget { .. } if window > minimum => {
-                self.limit = (window * 7 / 10).max(minimum);
+                // Small steps would take many seconds if each waits for such a long round trip.
+                let factor = (min_rtt + FOREIGN_CEILING).div_duration_f64(acked.rtt);
+                let within_ceiling = (window as f64 * factor) as u64;
+                self.limit = (window * 7 / 10).min(within_ceiling).max(minimum);
                 if self.limit == minimum {
                     self.on_minimum_reached(target, now);
                 }
@@ -133,8 +147,9 @@ impl DelayLimit {
                     State::AtMinimum { since, lowest: lowest.min(delay) }
                 } else {
                     self.raised = Some(((lowest * 13 / 10).min(ceiling), now + RAISED_FOR));
-                    self.limit = COMPETING_WINDOWS * minimum;
-                    State::BelowTarget
+                    let claim = COMPETING_WINDOWS * minimum;
+                    self.limit = if lowest < CEILING { claim } else { minimum };
+                    State::Claiming { claim }
                 }
             }
         };
@@ -182,6 +197,24 @@ mod tests {
             }
         }
         assert!(longest < Duration::from_millis(60), "{longest:?}");
+    }
+
+    #[test]
+    fn flows_that_fill_a_slow_link_keep_its_queue_short() {
+        // Five flows share 2, 4 or 10 Mbit/s.
+        for nanos_per_byte in [4_000, 2_000, 800] {
+            let mut limit = DelayLimit { limit: MIN_WINDOW, ..DelayLimit::new(1_472) };
+            let mut now = Time::ZERO;
+            while now.since(Time::ZERO) < Duration::from_secs(60) {
+                let (bytes, sent_after) = (limit.limit(), now);
+                let rtt = Duration::from_nanos(5 * bytes * nanos_per_byte);
+                assert!(rtt < 2 * FOREIGN_CEILING, "{rtt:?}");
+                now += rtt;
+                let acked =
+                    Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
+                limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
+            }
+        }
     }
 
     #[test]

@@ -1,0 +1,224 @@
+//! Limits the *backlog* of a TCP connection on a slow link: the bytes that the kernel has taken and
+//! the peer has not acknowledged. Urgent frames wait for all of them.
+//!
+//! The kernel's congestion control fills the queue at the bottleneck, and 32 KiB of unsent bytes take
+//! long if the link is slow. Once a backlog has lasted too long, the connection is therefore *paced*:
+//! the driver polls the socket, and writes one slice at a time. Other connections are only sampled.
+//! docs/internals/transport.md gives the reasons.
+
+use std::num::NonZeroU16;
+use std::time::{Duration, Instant, SystemTime};
+
+/// The interval at which a connection that holds frames back is polled.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The bytes that a connection writes before it is sampled again, unless its socket is full.
+const SAMPLE_BYTES: usize = 16 << 10;
+/// The time that a backlog may last beyond two round trips, before the connection is paced.
+const SLOW_AFTER: Duration = Duration::from_millis(50);
+/// The rate below which a link can count as slow, in bytes per second. Pacing ends at twice this rate.
+const SLOW_RATE: f64 = 4e6;
+/// Pacing also ends when it has held nothing back for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+/// The bytes that may always be in the backlog. They also make the windows of competing connections
+/// converge.
+const MIN_WINDOW: usize = 3_000;
+/// A slice has about this much of the connection's time, within [`SLICE_BYTES`].
+const SLICE_TIME: Duration = Duration::from_millis(10);
+const SLICE_BYTES: (u16, u16) = (1_400, 16_000);
+/// The times that the backlog may last beyond two round trips, each with the time for which the
+/// connection must starve to move on to the next. After the last, it has no window.
+static TOLERANCES: std::sync::LazyLock<[(Duration, Duration); 2]> =
+    std::sync::LazyLock::new(|| {
+        let v =
+            |n: &str, d| Duration::from_millis(std::env::var(n).map_or(d, |v| v.parse().unwrap()));
+        [(v("T0", 50), v("S0", 2000)), (v("T1", 200), v("S1", 5000))]
+    });
+/// The connections of all hosts return to the lowest tolerance together, at multiples of this many
+/// seconds of the wall clock. One by one, each would starve beside those that tolerate more.
+const ROUND_SECONDS: u64 = 30;
+
+/// What the kernel reports about the output of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SocketState {
+    /// The bytes that the peer has acknowledged so far.
+    pub(super) acked: u64,
+    /// The backlog in bytes, including `unsent`.
+    pub(super) backlog: usize,
+    pub(super) unsent: usize,
+    pub(super) min_rtt: Duration,
+    /// The total time for which the peer's receive window has limited the connection.
+    pub(super) waited_for_receiver: Duration,
+}
+
+/// The state of a socket at some time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    state: SocketState,
+    at: Instant,
+    /// The current multiple of [`ROUND_SECONDS`].
+    round: u64,
+}
+
+impl Sample {
+    pub(super) fn now(state: SocketState) -> Self {
+        let wall_clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self { state, at: Instant::now(), round: wall_clock.as_secs() / ROUND_SECONDS }
+    }
+
+    fn acked_since(&self, earlier: &Self) -> usize {
+        self.state.acked.saturating_sub(earlier.state.acked) as usize
+    }
+
+    /// Returns the delivery rate in bytes per second.
+    fn rate_since(&self, earlier: &Self) -> f64 {
+        self.acked_since(earlier) as f64 / (self.at - earlier.at).as_secs_f64()
+    }
+
+    /// Returns whether the peer has stopped reading, which says nothing about the link.
+    fn waits_for_receiver(&self, earlier: &Self) -> bool {
+        self.state.backlog <= self.state.unsent
+            && self.state.waited_for_receiver > earlier.state.waited_for_receiver
+    }
+}
+
+/// The limit of one connection.
+#[derive(Debug)]
+pub(super) enum BacklogLimit {
+    Unpaced {
+        last: Option<Sample>,
+        /// The bytes written since `last`.
+        written: usize,
+    },
+    Paced(Box<Pacer>),
+}
+
+impl Default for BacklogLimit {
+    fn default() -> Self {
+        Self::Unpaced { last: None, written: 0 }
+    }
+}
+
+impl BacklogLimit {
+    /// Records the end of a flush, and returns whether [`Self::update`] is due. Light traffic does not
+    /// read the clock.
+    pub(super) fn record_flush(&mut self, bytes: usize, is_socket_full: bool) -> bool {
+        let Self::Unpaced { last, written } = self else { return false };
+        *written = written.saturating_add(bytes);
+        let had_backlog = last.is_some_and(|last| last.state.backlog > MIN_WINDOW);
+        (*written >= SAMPLE_BYTES || is_socket_full || had_backlog)
+            && last.is_none_or(|last| last.at.elapsed() >= SLOW_AFTER + last.state.min_rtt * 2)
+    }
+
+    /// Begins, adjusts or ends the pacing.
+    pub(super) fn update(&mut self, sample: Sample) {
+        let is_paced = match self {
+            Self::Paced(pacer) => pacer.update(sample),
+            Self::Unpaced { last: Some(last), .. } if shows_slow_link(last, &sample) => {
+                *self = Self::Paced(Box::new(Pacer::new(sample)));
+                true
+            }
+            Self::Unpaced { .. } => false,
+        };
+        if !is_paced {
+            *self = Self::Unpaced { last: Some(sample), written: 0 };
+        }
+    }
+
+    /// Returns the size of the slices if the connection is paced.
+    pub(super) fn slice_size(&self) -> Option<NonZeroU16> {
+        match self {
+            Self::Unpaced { .. } => None,
+            Self::Paced(pacer) => NonZeroU16::new(pacer.slice_size()),
+        }
+    }
+
+    /// Returns whether a frame or slice that is not urgent may be written to the socket.
+    pub(super) fn admit(&mut self, sample: Sample) -> bool {
+        self.update(sample);
+        match self {
+            Self::Unpaced { .. } => true,
+            Self::Paced(pacer) => pacer.admit(sample),
+        }
+    }
+}
+
+/// Returns whether a part of the backlog of `earlier` still remains, because of the link.
+fn shows_slow_link(earlier: &Sample, later: &Sample) -> bool {
+    earlier.state.backlog > later.acked_since(earlier) + MIN_WINDOW
+        && later.rate_since(earlier) < SLOW_RATE
+        && !later.waits_for_receiver(earlier)
+}
+
+/// The state of a paced connection. Its *window* is what it delivers in one *period*: two round trips
+/// and the tolerance.
+#[derive(Debug)]
+pub(super) struct Pacer {
+    /// The start of the current period.
+    start: Sample,
+    /// The limit of the backlog, in bytes.
+    window: usize,
+    /// The delivery rate in bytes per second.
+    rate: f64,
+    /// The index in [`TOLERANCES`].
+    level: usize,
+    /// When a frame was last held back.
+    held_at: Instant,
+    /// When the connection last did not *starve*: have an almost minimal window. If that lasts, the
+    /// delay is not its own, but that of other traffic or of a longer route.
+    fed_at: Instant,
+}
+
+impl Pacer {
+    fn new(start: Sample) -> Self {
+        let window = start.state.backlog.max(MIN_WINDOW);
+        Self { start, window, rate: 0.0, level: 0, held_at: start.at, fed_at: start.at }
+    }
+
+    fn slice_size(&self) -> u16 {
+        ((self.rate * SLICE_TIME.as_secs_f64()) as u16).clamp(SLICE_BYTES.0, SLICE_BYTES.1)
+    }
+
+    /// Returns whether the connection remains paced.
+    fn update(&mut self, sample: Sample) -> bool {
+        let (tolerance, patience) = TOLERANCES[self.level.min(TOLERANCES.len() - 1)];
+        let period = tolerance + sample.state.min_rtt * 2;
+        let acked = sample.acked_since(&self.start);
+        if sample.at < self.start.at + period {
+            // Without a queue, the window grows by half in every round trip.
+            self.window = self.window.max(acked / 2);
+            self.rate = self.rate.max(acked as f64 / period.as_secs_f64());
+            return self.rate < 2.0 * SLOW_RATE;
+        }
+        let start = std::mem::replace(&mut self.start, sample);
+        // Otherwise the application has limited the rate.
+        let was_held = self.held_at >= start.at;
+        if was_held {
+            self.rate = sample.rate_since(&start);
+            let delivered = (self.rate * period.as_secs_f64()) as usize;
+            self.window = self.window.midpoint(delivered + MIN_WINDOW);
+        }
+        let has_drained = sample.state.backlog <= 3 * MIN_WINDOW;
+        if !was_held || !has_drained || self.window > 3 * MIN_WINDOW {
+            self.fed_at = sample.at;
+        }
+        if sample.round != start.round {
+            self.level = 0;
+            self.fed_at = sample.at;
+        } else if sample.at > self.fed_at + patience {
+            self.level += 1;
+            self.fed_at = sample.at;
+        }
+        self.rate < 2.0 * SLOW_RATE
+            && sample.at < self.held_at + IDLE_AFTER
+            && !sample.waits_for_receiver(&start)
+    }
+
+    fn admit(&mut self, sample: Sample) -> bool {
+        let fits_window = sample.state.backlog < self.window || self.level >= TOLERANCES.len();
+        let is_admitted = fits_window && sample.state.unsent < 2 * usize::from(self.slice_size());
+        if !is_admitted {
+            self.held_at = sample.at;
+        }
+        is_admitted
+    }
+}
