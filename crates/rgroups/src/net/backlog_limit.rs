@@ -18,7 +18,7 @@ const SLOW_AFTER: Duration = Duration::from_millis(50);
 /// The rate below which a link can count as slow, in bytes per second. Pacing ends at twice this rate.
 const SLOW_RATE: f64 = 4e6;
 /// Pacing also ends when it has held nothing back for this long.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// The bytes that may always be in the backlog. They also make the windows of competing connections
 /// converge.
 const MIN_WINDOW: usize = 3_000;
@@ -27,15 +27,14 @@ const SLICE_TIME: Duration = Duration::from_millis(10);
 const SLICE_BYTES: (u16, u16) = (1_400, 16_000);
 /// The times that the backlog may last beyond two round trips, each with the time for which the
 /// connection must starve to move on to the next. After the last, it has no window.
-static TOLERANCES: std::sync::LazyLock<[(Duration, Duration); 2]> =
-    std::sync::LazyLock::new(|| {
-        let v =
-            |n: &str, d| Duration::from_millis(std::env::var(n).map_or(d, |v| v.parse().unwrap()));
-        [(v("T0", 50), v("S0", 2000)), (v("T1", 200), v("S1", 5000))]
-    });
+const TOLERANCES: [(Duration, Duration); 3] = [
+    (Duration::from_millis(50), Duration::from_secs(2)),
+    (Duration::from_millis(200), Duration::from_secs(5)),
+    (Duration::from_millis(600), Duration::from_secs(5)),
+];
 /// The connections of all hosts return to the lowest tolerance together, at multiples of this many
 /// seconds of the wall clock. One by one, each would starve beside those that tolerate more.
-const ROUND_SECONDS: u64 = 30;
+const ROUND_SECONDS: u64 = 120;
 
 /// What the kernel reports about the output of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -220,5 +219,112 @@ impl Pacer {
             self.held_at = sample.at;
         }
         is_admitted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::VecDeque;
+
+    /// A connection that always has data. Its kernel sends up to 300 kB at once into the link's queue.
+    struct Connection {
+        limit: BacklogLimit,
+        sample: Sample,
+        /// The size of each write, and the time of its acknowledgement.
+        in_flight: VecDeque<(usize, Instant)>,
+        link_busy_until: Instant,
+    }
+
+    impl Connection {
+        fn new() -> Self {
+            let state = SocketState {
+                acked: 0,
+                backlog: 0,
+                unsent: 0,
+                min_rtt: Duration::from_millis(1),
+                waited_for_receiver: Duration::ZERO,
+            };
+            let sample = Sample { state, at: Instant::now(), round: 0 };
+            let limit = BacklogLimit::default();
+            Self { limit, sample, in_flight: VecDeque::new(), link_busy_until: sample.at }
+        }
+
+        /// Runs on a link with `rate` bytes per second, to which others add `delay`. Returns the
+        /// fraction of the rate that the connection has used.
+        fn run(&mut self, seconds: u32, rate: f64, delay: Duration) -> f64 {
+            let start = self.sample;
+            while self.sample.at < start.at + Duration::from_secs(seconds.into()) {
+                self.sample.at += POLL_INTERVAL;
+                while let Some(&(bytes, at)) = self.in_flight.front()
+                    && at <= self.sample.at
+                {
+                    self.in_flight.pop_front();
+                    self.sample.state.acked += bytes as u64;
+                    self.sample.state.backlog -= bytes;
+                }
+                while self.sample.state.backlog < 300_000
+                    && (self.limit.slice_size().is_none() || self.limit.admit(self.sample))
+                {
+                    let bytes = self.limit.slice_size().map_or(60_000, |size| size.get().into());
+                    let transmission = Duration::from_secs_f64(bytes as f64 / rate);
+                    self.link_busy_until = self.link_busy_until.max(self.sample.at) + transmission;
+                    self.in_flight.push_back((bytes, self.link_busy_until + delay));
+                    self.sample.state.backlog += bytes;
+                }
+                if let BacklogLimit::Unpaced { last, .. } = self.limit
+                    && last.is_none_or(|last| self.sample.at > last.at + SLOW_AFTER)
+                {
+                    self.limit.update(self.sample);
+                }
+            }
+            self.sample.rate_since(&start) / rate
+        }
+
+        fn queueing_delay(&self) -> Duration {
+            self.link_busy_until.saturating_duration_since(self.sample.at)
+        }
+    }
+
+    #[test]
+    fn slow_link_is_full_but_has_a_short_queue() {
+        for rate in [250e3, 1e6, 3e6] {
+            let mut connection = Connection::new();
+            connection.run(3, rate, Duration::ZERO);
+            assert!(connection.run(10, rate, Duration::ZERO) > 0.95);
+            assert!(connection.queueing_delay() < Duration::from_millis(90), "{rate}");
+        }
+    }
+
+    #[test]
+    fn pacing_ends_when_the_link_is_fast() {
+        let mut connection = Connection::new();
+        connection.run(3, 250e3, Duration::ZERO);
+        assert!(connection.limit.slice_size().is_some());
+        assert!(connection.run(1, 20e6, Duration::ZERO) > 0.8);
+        assert!(connection.limit.slice_size().is_none());
+    }
+
+    #[test]
+    fn connection_does_not_starve_in_the_queue_of_other_traffic() {
+        for delay in [100, 400, 1_200].map(Duration::from_millis) {
+            let mut connection = Connection::new();
+            connection.run(40, 200e3, delay);
+            assert!(connection.run(10, 200e3, delay) > 0.9, "{delay:?}");
+            connection.sample.round += 1;
+            connection.run(5, 200e3, Duration::ZERO);
+            assert!(connection.queueing_delay() < Duration::from_millis(90), "{delay:?}");
+        }
+    }
+
+    #[test]
+    fn paused_receiver_is_not_a_slow_link() {
+        let mut earlier = Connection::new().sample;
+        earlier.state.backlog = 100_000;
+        earlier.state.unsent = 100_000;
+        let mut later = Sample { at: earlier.at + SLOW_AFTER, ..earlier };
+        assert!(shows_slow_link(&earlier, &later));
+        later.state.waited_for_receiver = SLOW_AFTER;
+        assert!(!shows_slow_link(&earlier, &later));
     }
 }

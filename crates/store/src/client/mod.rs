@@ -198,8 +198,8 @@ impl Client {
         // Opening a connection takes a commit, which may be slow.
         let factor = 3 << self.connect_timeouts.min(MAX_CONNECT_DOUBLINGS);
         let has_timed_out = match self.link {
-            Link::Connecting((member, ..), since) => {
-                let round_trip = self.cx.network().peers.round_trip(member);
+            Link::Connecting(_, since) => {
+                let round_trip = self.cx.network().peers.longest_round_trip();
                 now > since + (self.cx.config.silence() + round_trip) * factor
             }
             Link::Down | Link::Up(_) | Link::Suspended(_) => false,

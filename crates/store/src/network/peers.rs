@@ -161,6 +161,13 @@ impl Peers {
         self.peers.get(&member).map_or(Duration::ZERO, |peer| peer.round_trip.estimate())
     }
 
+    /// Returns the longest round trip to a voter, even a silent one.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let voters = self.latest().into_iter().flat_map(|(_, copy)| &copy.voters);
+        let members = voters.filter_map(|seat| self.member_of(seat.id));
+        members.map(|member| self.round_trip(member)).max().unwrap_or_default()
+    }
+
     pub(super) fn round_trip_mut(&mut self, member: Uuid) -> Option<&mut RoundTrip> {
         self.peers.get_mut(&member).map(|peer| &mut peer.round_trip)
     }

@@ -338,7 +338,11 @@ impl Leader {
             let round_trip = network.peers.round_trip(session.member);
             let is_in_view = network.peers.is_in_view(session.member);
             drop(network);
-            if !is_in_view || quiet > MIN_PATIENCE.max(session.lease * 2) + round_trip {
+            // A client renews nothing until a commit has opened its connection.
+            let is_connecting =
+                self.connections.get(&session.member).is_some_and(|c| c.session.is_none());
+            let patience = MIN_PATIENCE.max(session.lease * 2) + round_trip * 2;
+            if !is_in_view || quiet > patience && !is_connecting {
                 self.close(*id);
             }
         }

@@ -339,7 +339,7 @@ impl RaftNode {
 
     fn poll_timers(&mut self, metrics: &RaftMetrics, now: Time) {
         let delays = self.delays(metrics, &self.cx.network().peers, now);
-        match self.timers.poll(metrics, delays, now) {
+        match self.timers.poll(metrics, delays, self.hears_majority(metrics, now), now) {
             None => {}
             Some(Timeout::Campaign) => {
                 self.end_leader_lease(metrics.vote);
@@ -358,13 +358,12 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether a majority has acknowledged this leader, and is not silent.
-    fn reaches_majority(&self, metrics: &RaftMetrics, now: Time) -> bool {
+    /// Returns whether a majority of the voters is not silent.
+    fn hears_majority(&self, metrics: &RaftMetrics, now: Time) -> bool {
         let network = self.cx.network();
         let is_heard = |id: NodeId| id == self.id || network.peers.reachable(id, now).is_some();
         let sets = metrics.membership_config.membership().get_joint_config();
-        metrics.last_quorum_acked.is_some()
-            && sets.iter().all(|set| set.iter().filter(|id| is_heard(**id)).count() > set.len() / 2)
+        sets.iter().all(|set| set.iter().filter(|id| is_heard(**id)).count() > set.len() / 2)
     }
 
     fn update_epoch(
@@ -374,14 +373,15 @@ impl RaftNode {
         epochs: &mut u64,
         now: Time,
     ) {
-        let silence = self.cx.config.silence();
+        // On an overloaded machine, such pauses are the rule, and are part of the round trip.
+        let silence = self.cx.config.silence() + self.cx.network().peers.longest_round_trip();
         let was_paused = now > std::mem::replace(&mut self.reviewed_at, now) + silence;
         if was_paused {
             self.timers.resume(now);
         }
         self.poll_timers(metrics, now);
         let has_majority = metrics.membership_config.voter_ids().count() == 1
-            || self.reaches_majority(metrics, now);
+            || metrics.last_quorum_acked.is_some() && self.hears_majority(metrics, now);
         let leads = metrics.state == ServerState::Leader && has_majority;
         self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
         if leads && self.leader.is_none() && now >= self.hold_until {

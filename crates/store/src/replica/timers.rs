@@ -17,6 +17,10 @@ use crate::{Config, Time, lock, runtime};
 /// The number of syncs from a vote to the first commit: the vote and its confirmation at both voters.
 const SYNCS_PER_ELECTION: u32 = 4;
 
+/// How many times longer a leader waits for an acknowledgement while it hears a majority. A queue that
+/// fills up delays the acknowledgements before any response has measured it.
+const PATIENCE_WHILE_HEARD: u32 = 4;
+
 /// The start and the end of the latest vote request or heartbeat that was answered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoundTrip(Arc<Mutex<(Time, Time)>>);
@@ -134,6 +138,7 @@ impl Timers {
         &mut self,
         metrics: &RaftMetrics,
         delays: Delays,
+        hears_majority: bool,
         now: Time,
     ) -> Option<Timeout> {
         let has_voted = self.vote.replace(metrics.vote) != Some(metrics.vote);
@@ -149,7 +154,8 @@ impl Timers {
                 self.begin(wait, now);
             }
             // A round trip that grows suddenly is not measured until its first response arrives.
-            if now < self.since + self.silence * 2 + allowance {
+            let patience = if hears_majority { PATIENCE_WHILE_HEARD } else { 1 };
+            if now < self.since + self.silence * 2 * patience + allowance {
                 return None;
             }
             self.since = now;

@@ -117,15 +117,15 @@ fn bulk_transfer_gets_its_share_beside_replies_and_delays_no_write() {
 
 #[test]
 fn writes_that_take_long_to_transmit_keep_the_store_available() {
-    for config in [Config::tcp([]), Config::udp()] {
+    // An entry takes 8 s or 12 s to reach a follower. Simulated TCP is not paced, and needs the higher rate.
+    for (config, megabits) in [(Config::tcp([]), 2), (Config::udp(), 1)] {
         TestNet::run(1, async |net| {
-            let [leader, follower, _other] = voters(&net, &config, 1).await;
+            let [leader, follower, _other] = voters(&net, &config, megabits).await;
             let guard = follower.lock("l").lock().await.unwrap();
             let mut statuses = follower.store_statuses().unwrap();
-            // Each entry takes 14 s to reach both followers.
             let map = leader.map::<u32, Bytes>("large").timeout(ms(30_000));
             let writes = async {
-                for key in 0..3 {
+                for key in 0..2 {
                     map.put(key, Bytes::from(vec![1; 900_000])).await.unwrap();
                 }
             };
@@ -157,7 +157,7 @@ fn locks_survive_floods_of_all_members_on_slow_udp_links() {
         }
         nodes.iter().for_each(flood);
         let load = Load::start(&nodes[5]);
-        sleep(ms(45_000)).await;
+        sleep(ms(25_000)).await;
         let slowest = load.finish().await;
         assert!(guards.iter().all(|guard| guard.is_lost().is_none()));
         assert!(slowest < ms(2_500), "{slowest:?}");

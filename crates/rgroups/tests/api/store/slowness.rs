@@ -139,3 +139,24 @@ fn store_works_and_fails_over_at_round_trips_of_seconds() {
         });
     }
 }
+
+#[test]
+fn store_serves_members_that_rarely_get_the_cpu() {
+    TestNet::run(1, async |net| {
+        let nodes: [Node; 3] = replicas(&net, volatile).await;
+        let client = Node::client(&net).await;
+        for (period, node) in [1_300, 1_500, 1_700].map(ms).into_iter().zip(&nodes) {
+            let host = node.host.clone();
+            tokio::spawn(async move {
+                loop {
+                    host.pause(period - ms(50));
+                    sleep(period).await;
+                }
+            });
+        }
+        sleep(secs(30)).await;
+        for value in 0..10 {
+            write(&client, 1, value).await;
+        }
+    });
+}
