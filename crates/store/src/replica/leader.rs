@@ -331,10 +331,18 @@ impl Leader {
                 continue;
             };
             let quiet = now.saturating_sub(heard);
-            if quiet > with_drift(session.lease)
-                && (quiet > MIN_PATIENCE.max(session.lease * 2)
-                    || !self.cx.network().peers.is_in_view(session.member))
-            {
+            if quiet <= with_drift(session.lease) {
+                continue;
+            }
+            let network = self.cx.network();
+            let round_trip = network.peers.round_trip(session.member);
+            let is_in_view = network.peers.is_in_view(session.member);
+            drop(network);
+            // A client renews nothing until a commit has opened its connection.
+            let is_connecting =
+                self.connections.get(&session.member).is_some_and(|c| c.session.is_none());
+            let patience = MIN_PATIENCE.max(session.lease * 2) + round_trip * 2;
+            if !is_in_view || quiet > patience && !is_connecting {
                 self.close(*id);
             }
         }
