@@ -186,7 +186,7 @@ impl<S> Owner<S> {
                 None => true,
                 Some(activity) => pauses.update(activity, held_until, now),
             };
-            if !is_paused && is_assigned && ownership.guard.is_lost().is_none() {
+            if !is_paused && is_assigned && ownership.guard.loss().is_none() {
                 return false;
             }
             if is_paused != was_paused {

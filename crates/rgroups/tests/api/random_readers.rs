@@ -132,7 +132,7 @@ async fn run(net: TestNet, seed: u64) -> Duration {
     if plan.starts_in_pause {
         for member in &members {
             let first = (0, String::new());
-            member.topic::<Value>("t").echo(false).publish(&first).await.expect("published");
+            member.topic::<Value>("t").with_echo(false).publish(&first).await.expect("published");
         }
     }
     let readers = members.iter().zip(subscriptions);

@@ -233,7 +233,7 @@ fn handler_that_calls_its_shard_during_the_drain_does_not_prevent_the_save() {
         let call = begin(cluster.clients.call(&path, secs(60))).await;
         let (result, shutdown) = tokio::join!(biased; call, a.shutdown(secs(8)));
         cluster.database.assert_all_saved();
-        assert!(result.unwrap_err().may_have_run());
+        assert!(result.unwrap_err().may_have_applied());
         assert_eq!(
             shutdown.unwrap_err().to_string(),
             "left the cluster, but 1 handlers of \"first\" were cancelled so that their shards could be saved"

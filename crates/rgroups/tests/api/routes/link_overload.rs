@@ -91,7 +91,9 @@ fn requests_that_overload_the_link_are_served_at_its_capacity_and_in_order() {
             for (number, result) in results.iter().enumerate().skip(CALLS / 2) {
                 match result {
                     Ok(Ok(())) => succeeded += 1,
-                    Ok(Err(error)) if !error.may_have_run() => assert!(!started.contains(&number)),
+                    Ok(Err(error)) if !error.may_have_applied() => {
+                        assert!(!started.contains(&number))
+                    }
                     _ => {}
                 }
             }

@@ -159,7 +159,7 @@ fn locks_survive_floods_of_all_members_on_slow_udp_links() {
         let load = Load::start(&nodes[5]);
         sleep(ms(25_000)).await;
         let slowest = load.finish().await;
-        assert!(guards.iter().all(|guard| guard.is_lost().is_none()));
+        assert!(guards.iter().all(|guard| guard.loss().is_none()));
         assert!(slowest < ms(2_500), "{slowest:?}");
     });
 }
