@@ -13,9 +13,6 @@ use crate::operation::Operation;
 use crate::requests::Requests;
 use crate::{duration, optional_duration, runtime};
 
-/// The number of ports above the first that a host's workers can use without multicast discovery.
-const PORT_RANGE: &str = "63";
-
 /// `rgroups.join` documents the fields.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -53,10 +50,7 @@ impl Options {
         let mut config = match &self.config {
             Some(name) => Config::load(name)?,
             None if self.seeds.is_none() && self.discovery.is_none() => Config::default(),
-            None => {
-                let config = Config::tcp([]).set("TCP", "port_range", PORT_RANGE)?;
-                config.set("TCPPING", "port_range", PORT_RANGE)?
-            }
+            None => Config::tcp([]),
         };
         for (name, value) in &self.settings {
             let Some((protocol, attribute)) = name.split_once('.') else {
