@@ -41,7 +41,7 @@ fn every_deadline_holds_beside_a_flood_and_a_fault() {
             let acks = AckOptions::default().with_timeout(deadline);
             let calls = CallOptions::default().with_timeout(deadline);
             let routed = RoutedOptions::default().with_timeout(deadline);
-            let (counter, lock) = (client.counter("n").timeout(deadline), client.lock("held"));
+            let (counter, lock) = (client.counter("n").with_timeout(deadline), client.lock("held"));
             let message = Message::multicast(payload.clone());
             let operations = [
                 topic.publish_and_wait_with(&payload, acks.clone()).map(drop).boxed_local(),

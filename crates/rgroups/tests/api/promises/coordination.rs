@@ -38,7 +38,7 @@ fn holder_keeps_its_lock_and_waiters_keep_their_order() {
         }
         let release = async {
             roll_out_and_crash(deployment, &mut voters).await;
-            assert_eq!((holder.is_lost(), grants.borrow().len()), (None, 0));
+            assert_eq!((holder.loss(), grants.borrow().len()), (None, 0));
             holder.unlock().await.unwrap();
         };
         tokio::join!(biased; join_all(waiters), release);

@@ -100,7 +100,7 @@ fn refused_message_is_never_delivered() {
         for number in 0..600 {
             match a.try_send(Message::multicast(numbered(number, 30_000))) {
                 Ok(()) => accepted.push(number),
-                Err(TrySendError::NoCredits { .. }) => {}
+                Err(TrySendError::Full { .. }) => {}
                 Err(error) => panic!("{error}"),
             }
             sleep(ms(5)).await;

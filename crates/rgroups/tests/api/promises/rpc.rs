@@ -70,7 +70,7 @@ fn overloaded_workers_that_restart_and_crash_run_a_request_at_most_once_and_admi
             let has_run = started.binary_search(&number).is_ok();
             match result.unwrap() {
                 Ok(value) => assert!(value == number && has_run),
-                Err(error) if error.may_have_run() => {}
+                Err(error) if error.may_have_applied() => {}
                 Err(error) => {
                     assert!(!has_run, "job {number} has run despite {error:?}");
                     refused += 1;

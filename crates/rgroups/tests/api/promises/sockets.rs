@@ -19,7 +19,7 @@ async fn keyed_group_removes_a_killed_voter_without_heartbeats_and_all_services_
     let (survivor, mut events) = builder.clone().connect(CLUSTER).await.unwrap();
     let other = builder.join(CLUSTER).await.unwrap();
     until(|| [&victim, &survivor, &other].iter().all(|member| has_voters(member, 3))).await;
-    let counter = |member: &Channel| member.counter("n").timeout(secs(60));
+    let counter = |member: &Channel| member.counter("n").with_timeout(secs(60));
     let mut orders = survivor.topic::<u32>("orders").subscribe().await;
     assert_eq!(counter(&victim).increment().await, Ok(1));
 
