@@ -17,8 +17,8 @@ pub struct CallOptions {
     pub wait: Wait,
     /// The timeout, measured from the start of the RPC. Default: 10 s.
     pub timeout: Duration,
-    /// The flags of the request and its responses. With [`Flags::OOB`], the request can overtake
-    /// messages that are waiting for in-order delivery. Default: none.
+    /// The flags of the request. With [`Flags::OOB`], it can overtake messages that are waiting for in-order
+    /// delivery. The responses of rgroups members are always reliable. Default: none.
     pub flags: Flags,
     /// The members that [`Targets::All`](super::Targets::All) and
     /// [`Targets::Role`](super::Targets::Role) skip, such as this member. Default: empty.
@@ -208,7 +208,8 @@ pub enum RpcError {
         /// The error message.
         message: String,
     },
-    /// The target has too many requests to serve this one in time. It did not execute the request.
+    /// The target, or the link to it, has too many requests to serve this one in time. The target did not
+    /// execute the request.
     #[error("{} did not execute the RPC: it is overloaded", Named(*.0))]
     Overloaded(Address),
     /// The target is shutting down. It did not execute the request, so another member can.

@@ -129,12 +129,14 @@ impl EndedRpc<'_> {
             Status::Failed(Failure::MissingFromState) => {
                 !was_executed && self.reported_missing_from_state(h, m)
             }
+            // Only the caller's ROUTES sheds here, and only a request that has used half of its time.
+            Status::Failed(Failure::Overloaded) => {
+                let within = self.rpc.record.within;
+                let early = self.ended(h) + timing_tolerance(within) < self.began(h) + within / 2;
+                !early && !was_executed
+            }
             Status::Failed(
-                Failure::Overloaded
-                | Failure::Busy
-                | Failure::Unreadable
-                | Failure::Typed(_)
-                | Failure::ShuttingDown,
+                Failure::Busy | Failure::Unreadable | Failure::Typed(_) | Failure::ShuttingDown,
             ) => false,
             Status::NoSuchMethod => responded == Some(ResponseKind::NoSuchMethod),
             Status::Left => was_removed(false),
