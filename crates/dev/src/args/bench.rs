@@ -11,15 +11,12 @@ impl BenchAction {
     /// Returns the options of the worker processes, if this benchmark has them.
     pub(super) fn workers(&mut self) -> Option<&mut WorkerArgs> {
         match self {
-            BenchAction::Mcast(a) | BenchAction::Udp(a) | BenchAction::Tcp(a) => {
-                Some(&mut a.workers)
-            }
+            BenchAction::Mcast(a) => Some(&mut a.workers),
             BenchAction::Rpc(a) => Some(&mut a.workers),
             BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => Some(&mut calls.workers),
             BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.workers),
             BenchAction::Idle(_)
             | BenchAction::Compare { .. }
-            | BenchAction::Topics(_)
             | BenchAction::Store(_)
             | BenchAction::Table(_)
             | BenchAction::Overload(_) => None,
@@ -41,25 +38,9 @@ pub(crate) enum BenchAction {
     /// A round ends when every member has received all messages from all senders. Order and
     /// completeness are verified. With `--load`, further rounds measure the latency at fixed rates.
     ///
-    /// Example: cargo dev-bench mcast --nodes 4 --size 1k --time 5s --floor
+    /// Example: cargo dev-bench mcast --nodes 4 --size 1k --time 5s
     Mcast(McastArgs),
-    /// Compare the throughput of topics with that of raw messages, over UDP and TCP at 64 B and 1 KB.
-    ///
-    /// The same members alternate between raw messages, a topic of bytes and a topic of serde
-    /// structs. The defaults take about two minutes.
-    ///
-    /// Example: cargo dev-bench topics
-    Topics(TopicsArgs),
-    /// Measure the UDP baseline: bare sockets multicast the load of `mcast`, without any protocol.
-    ///
-    /// Example: cargo dev-bench udp --nodes 4 --size 1k --time 5s
-    Udp(McastArgs),
-    /// Measure the TCP baseline: bare sockets exchange the load of `mcast`, without any protocol.
-    ///
-    /// Example: cargo dev-bench tcp --nodes 4 --size 1k --time 5s
-    Tcp(McastArgs),
-    /// Run every workload that has a performance target, and tabulate the targets, the results and
-    /// the bare-socket baselines.
+    /// Run every workload that has a performance target, and tabulate the targets and the results.
     ///
     /// Example: cargo dev-bench table --rounds 5 --peer java
     Table(TableArgs),
@@ -224,9 +205,6 @@ pub(crate) struct CallArgs {
     /// Number of warm-up calls before the first round.
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     pub(crate) warm_up: u64,
-    /// Repeat each round over bare sockets, as a baseline.
-    #[arg(long)]
-    pub(crate) floor: bool,
     /// Drive each member from its application's thread (`connect_pumped`).
     #[arg(long)]
     pub(crate) pumped: bool,
@@ -366,7 +344,7 @@ pub(crate) struct McastArgs {
     /// is given).
     ///
     /// The senders send at a fixed rate, and latency counts from the time at which each message was
-    /// due, so it is corrected for coordinated omission. The baselines do not run these rounds.
+    /// due, so it is corrected for coordinated omission. JGroups does not run these rounds.
     #[arg(long, value_name = "PERCENT,...", value_delimiter = ',', num_args = 0..=1)]
     #[arg(default_missing_value = "10,50,80", value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) load: Vec<u8>,
@@ -382,9 +360,6 @@ pub(crate) struct McastArgs {
     /// Duration of the warm-up round; 0 disables it.
     #[arg(long, value_parser = duration, default_value = "1s", value_name = "TIME")]
     pub(crate) warm_up: Duration,
-    /// Repeat each round over bare sockets, without any protocol, as a baseline for this machine.
-    #[arg(long)]
-    pub(crate) floor: bool,
     /// Repeat each round on another implementation, after warming it up. `java` requires a JDK and
     /// the JGroups class path in RGROUPS_JGROUPS_CP.
     #[arg(long, value_enum, value_name = "PEER")]
@@ -402,35 +377,6 @@ pub(crate) enum TopicKind {
     Bytes,
     /// A serde struct of four scalars and a string, with the default codec.
     Struct,
-}
-
-/// Options for the comparison of topics with raw messages.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct TopicsArgs {
-    /// Number of members.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(2..=64))]
-    pub(crate) nodes: u8,
-    /// Comma-separated transport presets.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "udp,tcp")]
-    pub(crate) transport: Vec<Transport>,
-    /// Comma-separated message sizes in bytes, without the overhead of the encoding.
-    #[arg(long, value_parser = size, value_delimiter = ',', default_value = "64,1k")]
-    pub(crate) size: Vec<usize>,
-    /// Duration of a round.
-    #[arg(long, value_parser = duration, default_value = "1500ms", value_name = "TIME")]
-    pub(crate) time: Duration,
-    /// Number of measured rounds per workload.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
-    pub(crate) rounds: u8,
-    /// Duration of each workload's warm-up round; 0 disables it.
-    #[arg(long, value_parser = duration, default_value = "500ms", value_name = "TIME")]
-    pub(crate) warm_up: Duration,
-    /// Fail if there is no progress for this long.
-    #[arg(long, value_parser = duration, default_value = "20s", value_name = "TIME")]
-    pub(crate) timeout: Duration,
-    /// Filled in from the global options.
-    #[arg(skip)]
-    pub(crate) stack: StackArgs,
 }
 
 /// An implementation to compare with.
@@ -479,8 +425,6 @@ pub(crate) enum WorkerRole {
     Caller,
     /// Like `caller`, but driven from the application's thread.
     Pumped,
-    /// Bare sockets that make sequential calls or reply to them.
-    Echo,
     /// A member that invokes and serves RPCs.
     Invoker,
     /// Like `invoker`, but with handlers that start in the event loop.
@@ -489,8 +433,6 @@ pub(crate) enum WorkerRole {
     Store,
     /// A member that reports its view changes.
     Watcher,
-    /// Bare sockets that send and receive the multicast load.
-    BareSockets,
     /// A JGroups member, in Java.
     Java,
 }

@@ -7,8 +7,7 @@ mod sim;
 
 pub(crate) use bench::{
     BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Implementation, Level,
-    McastArgs, MulticastOrder, RpcArgs, StoreArgs, TableArgs, TopicKind, TopicsArgs, WorkerArgs,
-    WorkerRole,
+    McastArgs, MulticastOrder, RpcArgs, StoreArgs, TableArgs, TopicKind, WorkerArgs, WorkerRole,
 };
 pub(crate) use host::Host;
 pub(crate) use link::Link;
@@ -35,9 +34,9 @@ pub(crate) enum Command {
     /// Measure performance. `cargo dev-bench` runs this command in a fully optimized build.
     ///
     /// Members encrypt with a built-in cluster key, which is not secret. `--key-file` selects
-    /// another key, and `--insecure` none. Other systems and bare sockets are never encrypted.
+    /// another key, and `--insecure` none. JGroups and etcd are never encrypted.
     ///
-    /// Example: cargo dev-bench mcast --nodes 4 --time 5s --floor
+    /// Example: cargo dev-bench mcast --nodes 4 --time 5s
     Bench {
         #[command(flatten)]
         global: Global,
@@ -89,7 +88,6 @@ impl Command {
         match &mut command {
             Command::Bench { global, args } => {
                 match &mut args.action {
-                    BenchAction::Topics(a) => a.stack = global.stack.normalized(),
                     BenchAction::Store(a) => a.stack = global.stack.normalized(),
                     BenchAction::Table(a) | BenchAction::Overload(a) => {
                         a.stack = global.stack.normalized();

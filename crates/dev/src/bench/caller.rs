@@ -61,7 +61,7 @@ async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(
     let members = await_members(a.nodes, &ch, &mut events).await?;
     let topic = ch.topic::<String>("calls");
     let mut subscription = topic.subscribe().await;
-    send_report(&Report::Ready { at: None });
+    send_report(&Report::Ready);
     while let Some(instruction) = instructions.recv().await {
         let Instruction::LatencyRound(calls) = instruction else { continue };
         let (cpu, began) = (machine::process_cpu_micros(), Instant::now());

@@ -1,8 +1,8 @@
 //! The parent process of the latency benchmarks: `rtt` (unicast round trips) and `rsvp`
 //! (synchronous multicasts).
 //!
-//! Each round runs on a pool of worker processes that are rgroups members, and optionally on two
-//! baselines: bare sockets (`--floor`) and JGroups members.
+//! Each round runs on a pool of worker processes that are rgroups members, and optionally on
+//! JGroups members.
 
 use super::baseline::NamedMetric;
 use super::comparison::Comparison;
@@ -40,10 +40,6 @@ pub(super) async fn run(
     key::print(&a.workers.stack, json);
     let timeout_ms = a.workers.timeout.as_millis() as u64;
     let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Caller).await?;
-    let mut bare_sockets = match a.floor {
-        true => Some(WorkerPool::start(&a.workers, WorkerRole::Echo).await?),
-        false => None,
-    };
     let role = if a.pumped { WorkerRole::Pumped } else { WorkerRole::Caller };
     let mut workers = WorkerPool::start(&a.workers, role).await?;
     let calls = |count| LatencyRound { level, topic, count, size: a.size, timeout_ms };
@@ -64,21 +60,15 @@ pub(super) async fn run(
     }
     let mut rows = Vec::new();
     let mut raw_rounds = Vec::new();
-    let mut socket_rounds = Vec::new();
     let mut java_rounds = Vec::new();
     for number in 1..=a.rounds {
         let ours = Some(round(&mut workers, calls(a.count), a).await?);
         let raw =
             if topic { Some(round(&mut workers, raw_calls(a.count), a).await?) } else { None };
-        let bare = match &mut bare_sockets {
-            Some(workers) => Some(round(workers, calls(a.count), a).await?),
-            None => None,
-        };
         let theirs = java.run(async |java| round(java, calls(a.count), a).await).await;
         let all = [
             ("", ours, &mut rows),
             (", raw", raw, &mut raw_rounds),
-            (", floor", bare, &mut socket_rounds),
             (", java", theirs, &mut java_rounds),
         ];
         for (label, row, rows) in all {
@@ -112,7 +102,6 @@ pub(super) async fn run(
     let mut text =
         format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
     text += &baseline::compare(&mut result, "raw", &rows, &raw_rounds, &compared);
-    text += &baseline::compare(&mut result, "floor", &rows, &socket_rounds, &compared);
     text += &baseline::compare(&mut result, "java", &rows, &java_rounds, &compared);
     Ok(java.print(result, text, json))
 }

@@ -38,7 +38,7 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let members = await_members(a.nodes, &ch, &mut events).await?;
     // Drain the events so that they do not accumulate.
     tokio::spawn(async move { while events.next().await.is_some() {} });
-    send_report(&Report::Ready { at: None });
+    send_report(&Report::Ready);
     while let Some(instruction) = instructions.recv().await {
         let Instruction::RpcRound(params) = instruction else { continue };
         value.send_replace(vec![0; params.size].into());

@@ -30,8 +30,6 @@ pub(super) fn label(stack: &StackArgs) -> &'static str {
 pub(super) fn print(stack: &StackArgs, json: bool) {
     if !json {
         let label = label(stack);
-        output::line(&format!(
-            "rgroups runs {label}; other systems and bare sockets are not encrypted"
-        ));
+        output::line(&format!("rgroups runs {label}; other systems are not encrypted"));
     }
 }

@@ -8,7 +8,6 @@
 use super::clock;
 use crate::args::{Level, TopicKind};
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 
 /// Length of the header of every message, in bytes.
 pub(super) const HEADER_LEN: usize = 16;
@@ -105,8 +104,6 @@ impl Update {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase")]
 pub(super) enum Instruction {
-    /// The addresses of all processes, by index (bare sockets only).
-    Peers { at: Vec<SocketAddr> },
     /// Start a multicast round.
     #[serde(rename = "go")]
     MulticastRound(Round),
@@ -176,8 +173,8 @@ pub(super) struct LatencyRound {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "lowercase")]
 pub(super) enum Report {
-    /// The process is ready. Bare sockets include their address.
-    Ready { at: Option<SocketAddr> },
+    /// The process is ready.
+    Ready,
     /// The process joined the group, which took `took_us` microseconds.
     Joined { took_us: u64 },
     /// The process installed a view of this size at time `at`, as returned by [`clock::now`].
@@ -226,8 +223,6 @@ pub(super) struct Measurements {
     /// The number of socket polls, reads and writes.
     #[serde(default)]
     pub(super) system_calls: u64,
-    /// The number of datagrams lost (bare sockets only).
-    pub(super) lost: u64,
     /// The number of datagrams that full receive buffers dropped on the process's host.
     #[serde(default)]
     pub(super) dropped_by_host: u64,

@@ -1,7 +1,7 @@
 //! The parent process of `bench mcast`: starts the rounds and aggregates the results.
 //!
-//! Each round runs on a pool of worker processes that are rgroups members, and optionally on two
-//! baselines: bare sockets (`--floor`) and JGroups members.
+//! Each round runs on a pool of worker processes that are rgroups members, and optionally on
+//! JGroups members.
 //!
 //! These rounds are limited only by flow control, so their median rate is the *capacity*. With
 //! `--load`, the members then run rounds at fixed percentages of it.
@@ -11,7 +11,7 @@ use super::load::{Instruction, Measurements, ROUND_NUMBERS, Report, Round};
 use super::result::{BenchResult, RoundMeasurements};
 use super::workers::WorkerPool;
 use super::{hosts, java, key, machine, workers};
-use crate::args::{McastArgs, MulticastOrder, Transport, WorkerArgs, WorkerRole};
+use crate::args::{McastArgs, MulticastOrder, WorkerArgs, WorkerRole};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
 use serde_json::{Value, json};
@@ -25,38 +25,16 @@ pub(super) async fn run(a: &McastArgs, json: bool) -> Result<u8, Failure> {
     workers::check(&workers)?;
     hosts::print(&workers, json);
     key::print(&workers.stack, json);
-    measure(&McastArgs { workers, ..a.clone() }, "mcast", WorkerRole::Member, json).await
+    measure(&McastArgs { workers, ..a.clone() }, json).await
 }
 
-/// Runs `udp` or `tcp`, which measure only bare sockets.
-pub(super) async fn bare(a: &McastArgs, transport: Transport, json: bool) -> Result<u8, Failure> {
-    let baselines = a.floor || a.peer.is_some();
-    let faults = a.workers.loss > 0.0 || !a.slow.is_zero();
-    if baselines
-        || faults
-        || a.order != MulticastOrder::default()
-        || a.topic.is_some()
-        || !a.load.is_empty()
-    {
-        let message = "bare sockets do not support --floor, --peer, --loss, --slow, --order, --topic or --load";
-        return Err(Failure::usage(message));
-    }
-    let workers = WorkerArgs { transport, ..a.workers.clone() };
-    let a = McastArgs { workers, ..a.clone() };
-    measure(&a, transport.name(), WorkerRole::BareSockets, json).await
-}
-
-async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Result<u8, Failure> {
+async fn measure(a: &McastArgs, json: bool) -> Result<u8, Failure> {
     if a.senders.is_some_and(|s| s > a.workers.nodes) {
         return Err(Failure::usage(format!("--senders exceeds --nodes ({})", a.workers.nodes)));
     }
     let mut java = Comparison::start(&a.workers, a.peer, WorkerRole::Member).await?;
-    let mut bare_sockets = match a.floor {
-        true => Some(WorkerPool::start(&a.workers, WorkerRole::BareSockets).await?),
-        false => None,
-    };
-    let mut members = WorkerPool::start(&a.workers, peer).await?;
-    let mut outcome = BenchResult::new(a, bench);
+    let mut members = WorkerPool::start(&a.workers, WorkerRole::Member).await?;
+    let mut outcome = BenchResult::new(a);
     let timeout = a.workers.timeout;
     let mut round = Round {
         senders: usize::from(a.senders.unwrap_or(a.workers.nodes)),
@@ -71,15 +49,11 @@ async fn measure(a: &McastArgs, bench: &str, peer: WorkerRole, json: bool) -> Re
         round.for_ms = if warm_up { a.warm_up } else { a.time }.as_millis() as u64;
         round.count = if warm_up { None } else { a.count };
         let ours = run_members(&mut members, round, a).await?;
-        let bare = match &mut bare_sockets {
-            Some(workers) => Some(run_round(workers, round, timeout).await?),
-            None => None,
-        };
         let for_ms = if warm_up { java::WARM_UP.as_millis() as u64 } else { round.for_ms };
         let theirs =
             java.run(async |java| run_round(java, Round { for_ms, ..round }, timeout).await).await;
         if !warm_up {
-            outcome.add(&ours, bare.as_ref(), theirs.as_ref());
+            outcome.add(&ours, theirs.as_ref());
             if !json {
                 output::line(&outcome.last_round());
             }
@@ -115,10 +89,10 @@ async fn offer_loads(
         round.rate = Some(rate);
         // A count, unlike a deadline, makes a sender that falls behind send every message.
         round.count = a.count.or(Some((rate * a.time.as_secs_f64()).ceil() as u64));
-        let mut outcome = BenchResult::new(a, "mcast");
+        let mut outcome = BenchResult::new(a);
         for _ in 0..a.rounds {
             round.number = (round.number + 1) % ROUND_NUMBERS;
-            outcome.add(&run_members(members, round, a).await?, None, None);
+            outcome.add(&run_members(members, round, a).await?, None);
             if !json {
                 output::line(&format!("{percent} % load, {}", outcome.last_round()));
             }
@@ -162,7 +136,7 @@ fn check_total_order(round: &RoundMeasurements) -> Result<(), Failure> {
 }
 
 /// Runs one round on all workers. Fails if the unfinished workers make no progress for `timeout`.
-pub(super) async fn run_round(
+async fn run_round(
     workers: &mut WorkerPool,
     round: Round,
     timeout: Duration,

@@ -1,20 +1,17 @@
-//! `bench`: measures performance with one process per member. Bare sockets provide a baseline
-//! (`--floor`) on the same machine in the same run ([`bare_udp`], [`bare_tcp`]).
+//! `bench`: measures performance with one process per member, and compares it with that of JGroups
+//! and etcd. The crate `rgroups-compare` has the comparisons with other messaging systems.
 //!
 //! The command's own process is the *parent*, and its child processes are the *workers*. A *round*
 //! is one measured repetition of the workload.
 //!
 //! The parent starts the worker processes ([`workers`]), starts each round on all of them at once,
-//! and aggregates their reports: throughput ([`mcast`], [`topics`], [`result`]), round-trip latency
+//! and aggregates their reports: throughput ([`mcast`], [`result`]), round-trip latency
 //! ([`calls`]), RPCs ([`rpc`]), the store ([`store`]) and membership changes ([`changes`]). A worker
-//! is either a group member ([`member`], [`caller`], [`invoker`], [`store_member`], [`watcher`]) or
-//! uses bare sockets. [`load`] defines the payloads and reports. [`hosts`] places the workers: on
+//! is a group member ([`member`], [`caller`], [`invoker`], [`store_member`], [`watcher`]).
+//! [`load`] defines the payloads and reports. [`hosts`] places the workers: on
 //! this machine, behind the emulated links of [`network`], or on other machines, whose time offsets
 //! [`clock`] estimates.
 
-mod bare_sockets;
-mod bare_tcp;
-mod bare_udp;
 mod baseline;
 mod caller;
 mod calls;
@@ -22,7 +19,6 @@ mod changes;
 mod clock;
 mod compare;
 mod comparison;
-mod echo;
 mod etcd;
 mod grpc;
 mod hosts;
@@ -45,11 +41,10 @@ mod sender;
 mod store;
 mod store_member;
 mod table;
-mod topics;
 mod watcher;
 mod workers;
 
-use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, Transport, WorkerRole};
+use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, WorkerRole};
 use changes::Change;
 use rgroups_cli::failure::Failure;
 use rgroups_cli::signals::Signals;
@@ -68,9 +63,6 @@ pub(crate) async fn run(a: &BenchArgs, json: bool) -> Result<u8, Failure> {
 async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
     match action {
         BenchAction::Mcast(a) => mcast::run(a, json).await,
-        BenchAction::Topics(a) => topics::run(a, json).await.map(|()| 0),
-        BenchAction::Udp(a) => mcast::bare(a, Transport::Udp, json).await,
-        BenchAction::Tcp(a) => mcast::bare(a, Transport::Tcp, json).await,
         BenchAction::Table(a) => table::run(table::targets(a), a, json).await,
         BenchAction::Overload(a) => table::run(table::overload(a), a, json).await,
         BenchAction::Rtt(a) => calls::run(a, None, false, json).await,
@@ -92,19 +84,14 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
 
 /// Runs the hidden `bench-member` command: one worker process, until its parent exits.
 pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
-    let done = match (a.peer, a.transport) {
-        (WorkerRole::Member, _) => member::run(a).await,
-        (WorkerRole::Caller, _) => caller::run(a).await,
-        (WorkerRole::Pumped, _) => caller::run_pumped(a).await,
-        (WorkerRole::Echo, _) => {
-            echo::run(a).map_err(|e| format!("the echo round-trip benchmark failed: {e}"))
-        }
-        (WorkerRole::Invoker | WorkerRole::InlineInvoker, _) => invoker::run(a).await,
-        (WorkerRole::Store, _) => store_member::run(a).await,
-        (WorkerRole::Watcher, _) => watcher::run(a).await,
-        (WorkerRole::BareSockets, Transport::Udp) => bare_udp::run(a).await,
-        (WorkerRole::BareSockets, Transport::Tcp | Transport::Inproc) => bare_tcp::run(a).await,
-        (WorkerRole::Java, _) => {
+    let done = match a.peer {
+        WorkerRole::Member => member::run(a).await,
+        WorkerRole::Caller => caller::run(a).await,
+        WorkerRole::Pumped => caller::run_pumped(a).await,
+        WorkerRole::Invoker | WorkerRole::InlineInvoker => invoker::run(a).await,
+        WorkerRole::Store => store_member::run(a).await,
+        WorkerRole::Watcher => watcher::run(a).await,
+        WorkerRole::Java => {
             Err("cannot run a JGroups worker: it needs a JVM, not `bench-member`".to_owned())
         }
     };

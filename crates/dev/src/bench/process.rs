@@ -67,14 +67,14 @@ pub(super) fn instructions() -> mpsc::Receiver<Instruction> {
 /// The settings common to all worker processes that run a benchmark together.
 #[derive(Clone, Debug)]
 pub(super) struct WorkerSpec {
-    /// The kind of worker: a member in some role, bare sockets, or a JGroups member.
+    /// The kind of worker: a member in some role, or a JGroups member.
     pub(super) peer: WorkerRole,
     /// The role that the workers play if `peer` is `WorkerRole::Java`.
     pub(super) role: WorkerRole,
     pub(super) nodes: usize,
     pub(super) cluster: String,
     pub(super) transport: Transport,
-    /// The addresses for TCP discovery; empty for UDP and bare sockets.
+    /// The addresses for TCP discovery; empty for UDP.
     pub(super) hosts: Vec<SocketAddr>,
     pub(super) order: MulticastOrder,
     pub(super) stack: StackArgs,
@@ -107,12 +107,10 @@ impl Process {
             WorkerRole::Member => "member",
             WorkerRole::Caller => "caller",
             WorkerRole::Pumped => "pumped",
-            WorkerRole::Echo => "echo",
             WorkerRole::Invoker => "invoker",
             WorkerRole::InlineInvoker => "inline-invoker",
             WorkerRole::Store => "store",
             WorkerRole::Watcher => "watcher",
-            WorkerRole::BareSockets => "bare-sockets",
             WorkerRole::Java => {
                 return Self::spawn_command(number, host, java::command(number, spec)?, reports);
             }

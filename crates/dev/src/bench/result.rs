@@ -1,6 +1,6 @@
 //! Aggregates the workers' measurements into the result of a multicast benchmark.
 //!
-//! The output calls the baseline of plain sockets `floor`, and the JGroups baseline `java`.
+//! The output calls the JGroups baseline `java`.
 
 use super::baseline::NamedMetric;
 use super::load::{Measurements, histogram};
@@ -20,13 +20,6 @@ pub(super) struct RoundMeasurements {
     pub(super) dropped: u64,
     /// The maximum error of a latency in microseconds, if the workers have separate clocks.
     pub(super) clock_error_us: Option<f64>,
-}
-
-impl RoundMeasurements {
-    /// Returns the messages received per second and member.
-    pub(super) fn rate(&self) -> f64 {
-        RoundMetrics::new(self).rate
-    }
 }
 
 /// The metrics of one round.
@@ -77,7 +70,7 @@ impl RoundMetrics {
             peak_mb: max_of(|f| f.peak_kb) as f64 / 1e3,
             retransmitted: sum(|f| f.retransmitted),
             datagrams_sent: sum(|f| f.datagrams_sent),
-            dropped: m.dropped + sum(|f| f.lost),
+            dropped: m.dropped,
             blocked_ms: max_of(|f| f.blocked_ms),
             turns: sum(|f| f.turns),
             system_calls: Some(sum(|f| f.system_calls)).filter(|n| *n > 0).map(each),
@@ -139,33 +132,13 @@ pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// One round, and the baseline rounds that ran immediately after it.
+/// One round, and the round of JGroups that ran immediately after it.
 #[derive(Debug)]
 struct Round {
     /// The workload that is being measured.
     ours: RoundMetrics,
-    /// The bare-socket baseline.
-    bare_sockets: Option<RoundMetrics>,
     /// The JGroups baseline.
     java: Option<RoundMetrics>,
-}
-
-/// A baseline that ran the same workload.
-#[derive(Clone, Copy, Debug)]
-enum Baseline {
-    /// Bare sockets, without any protocol.
-    BareSockets,
-    /// JGroups members.
-    Java,
-}
-
-impl Round {
-    fn of(&self, baseline: Baseline) -> Option<&RoundMetrics> {
-        match baseline {
-            Baseline::BareSockets => self.bare_sockets.as_ref(),
-            Baseline::Java => self.java.as_ref(),
-        }
-    }
 }
 
 /// The results of all rounds of a workload.
@@ -176,11 +149,9 @@ pub(super) struct BenchResult {
 }
 
 impl BenchResult {
-    pub(super) fn new(a: &McastArgs, bench: &str) -> Self {
-        // The benchmarks `udp` and `tcp` measure only bare sockets.
-        let has_members = bench == "mcast";
+    pub(super) fn new(a: &McastArgs) -> Self {
         let parameters = json!({
-            "schema": 1, "bench": bench, "version": env!("CARGO_PKG_VERSION"),
+            "schema": 1, "bench": "mcast", "version": env!("CARGO_PKG_VERSION"),
             "transport": a.workers.transport.name(), "nodes": a.workers.nodes,
             "senders": a.senders.unwrap_or(a.workers.nodes), "size": a.size, "order": a.order.name(), "count": a.count,
             "time_s": a.count.is_none().then_some(Duration::as_secs_f64(&a.time)),
@@ -188,30 +159,22 @@ impl BenchResult {
             "link": super::network::json(a.workers.link), "hosts": hosts::json(&a.workers),
             "topic": a.topic,
             "config": a.workers.stack.config, "define": a.workers.stack.define,
-            "cluster_key": has_members && key::is_used(&a.workers.stack),
+            "cluster_key": key::is_used(&a.workers.stack),
         });
         Self { parameters, size: a.size, rounds: Vec::new() }
     }
 
-    pub(super) fn add(
-        &mut self,
-        ours: &RoundMeasurements,
-        bare_sockets: Option<&RoundMeasurements>,
-        java: Option<&RoundMeasurements>,
-    ) {
-        let (bare_sockets, java) =
-            (bare_sockets.map(RoundMetrics::new), java.map(RoundMetrics::new));
-        self.rounds.push(Round { ours: RoundMetrics::new(ours), bare_sockets, java });
+    pub(super) fn add(&mut self, ours: &RoundMeasurements, java: Option<&RoundMeasurements>) {
+        let java = java.map(RoundMetrics::new);
+        self.rounds.push(Round { ours: RoundMetrics::new(ours), java });
     }
 
     /// Formats the most recent round as text.
     pub(super) fn last_round(&self) -> String {
         let Some(round) = self.rounds.last() else { return String::new() };
         let mut text = format!("round {}: {}", self.rounds.len(), round.ours.text(self.size));
-        for (name, row) in [("floor", &round.bare_sockets), ("java", &round.java)] {
-            if let Some(row) = row {
-                text += &format!("\n  {name}: {}", row.text(self.size));
-            }
+        if let Some(java) = &round.java {
+            text += &format!("\n  java: {}", java.text(self.size));
         }
         text
     }
@@ -220,10 +183,10 @@ impl BenchResult {
         median(self.rounds.iter().filter_map(|r| of(&r.ours)).collect())
     }
 
-    /// Returns the median of the per-round ratios of rgroups to the baseline.
-    fn ratio(&self, to: Baseline, of: impl Fn(&RoundMetrics) -> Option<f64>) -> Option<f64> {
+    /// Returns the median of the per-round ratios of rgroups to JGroups.
+    fn ratio(&self, of: impl Fn(&RoundMetrics) -> Option<f64>) -> Option<f64> {
         let each = |round: &Round| {
-            let theirs = of(round.of(to)?)?;
+            let theirs = of(round.java.as_ref()?)?;
             of(&round.ours).filter(|_| theirs > 0.0).map(|o| o / theirs)
         };
         median(self.rounds.iter().filter_map(each).collect())
@@ -253,15 +216,10 @@ impl BenchResult {
         let cpu = cpu_text(self.median(|r| r.cpu), cpu_members);
         let (rate, latency) = (self.rate(), self.latency_text());
         let mut text = format!("median:  {rate:.0} msg/s per member, {cpu}, {latency}");
-        for (baseline, name) in
-            [(Baseline::BareSockets, "bare sockets"), (Baseline::Java, "JGroups")]
-        {
-            let cpu = self.ratio(baseline, |r| Some(r.cpu_members));
-            if let (Some(cpu), Some(rate)) = (cpu, self.ratio(baseline, |r| Some(r.rate))) {
-                text += &format!(
-                    "\n  {cpu:.2} × the process CPU time of {name}, {rate:.2} × their rate"
-                );
-            }
+        let cpu_ratio = self.ratio(|r| Some(r.cpu_members));
+        if let (Some(cpu), Some(rate)) = (cpu_ratio, self.ratio(|r| Some(r.rate))) {
+            text +=
+                &format!("\n  {cpu:.2} × the process CPU time of JGroups, {rate:.2} × its rate");
         }
         text
     }
@@ -271,10 +229,8 @@ impl BenchResult {
         let mut all = self.parameters.clone();
         let rounds = self.rounds.iter().map(|round| {
             let mut row = round.ours.json(self.size);
-            for (name, theirs) in [("floor", &round.bare_sockets), ("java", &round.java)] {
-                if let Some(theirs) = theirs {
-                    row[name] = theirs.json(self.size);
-                }
+            if let Some(java) = &round.java {
+                row["java"] = java.json(self.size);
             }
             row
         });
@@ -291,20 +247,17 @@ impl BenchResult {
             "datagrams_dropped": self.median(|r| Some(r.dropped as f64)),
             "peak_mb": self.median(|r| Some(r.peak_mb)),
         });
-        for (baseline, name) in [(Baseline::BareSockets, "floor"), (Baseline::Java, "java")] {
-            let (ours, theirs): (Vec<_>, Vec<_>) =
-                self.rounds.iter().filter_map(|r| Some((&r.ours, r.of(baseline)?))).unzip();
-            let compared: [NamedMetric<&RoundMetrics>; 3] = [
-                ("msgs_per_s", |r| r.rate),
-                ("cpu_us_per_delivery_members", |r| r.cpu_members),
-                ("peak_mb", |r| r.peak_mb),
-            ];
-            baseline::compare(&mut all, name, &ours, &theirs, &compared);
-            all[format!("cpu_ratio_to_{name}")] = json!(self.ratio(baseline, |r| r.cpu));
-            let members = self.ratio(baseline, |r| Some(r.cpu_members));
-            all[format!("cpu_members_ratio_to_{name}")] = json!(members);
-            all[format!("rate_ratio_to_{name}")] = json!(self.ratio(baseline, |r| Some(r.rate)));
-        }
+        let (ours, theirs): (Vec<_>, Vec<_>) =
+            self.rounds.iter().filter_map(|r| Some((&r.ours, r.java.as_ref()?))).unzip();
+        let compared: [NamedMetric<&RoundMetrics>; 3] = [
+            ("msgs_per_s", |r| r.rate),
+            ("cpu_us_per_delivery_members", |r| r.cpu_members),
+            ("peak_mb", |r| r.peak_mb),
+        ];
+        baseline::compare(&mut all, "java", &ours, &theirs, &compared);
+        all["cpu_ratio_to_java"] = json!(self.ratio(|r| r.cpu));
+        all["cpu_members_ratio_to_java"] = json!(self.ratio(|r| Some(r.cpu_members)));
+        all["rate_ratio_to_java"] = json!(self.ratio(|r| Some(r.rate)));
         all
     }
 }
@@ -324,21 +277,15 @@ mod tests {
             clock_error_us: None,
         };
         let mut outcome = BenchResult { parameters: json!({}), size: 100, rounds: Vec::new() };
-        for (ours, bare_sockets) in [(100, 50), (300, 100), (100, 10)] {
-            outcome.add(
-                &measured(50, ours),
-                Some(&measured(100, bare_sockets)),
-                Some(&measured(25, ours)),
-            );
+        for (ours, java) in [(100, 50), (300, 100), (100, 10)] {
+            outcome.add(&measured(50, ours), Some(&measured(100, java)));
         }
         let json = outcome.json();
         // The CPU ratios are 4 (1 µs per message against 0.25 µs), 6 and 20.
-        assert_eq!(json["cpu_ratio_to_floor"], json!(6.0));
-        assert_eq!(json["rate_ratio_to_floor"], json!(0.5));
-        assert_eq!(json["rate_ratio_to_java"], json!(2.0));
-        assert_eq!(json["cpu_ratio_to_java"], json!(0.5));
+        assert_eq!(json["cpu_ratio_to_java"], json!(6.0));
+        assert_eq!(json["rate_ratio_to_java"], json!(0.5));
         assert_eq!(json["median"]["msgs_per_s"], json!(50.0));
-        assert_eq!(json["rounds"][0]["floor"]["delivered"], json!(200));
+        assert_eq!(json["rounds"][0]["java"]["delivered"], json!(200));
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let ch = joined.map_err(|e| format!("cannot join the benchmark cluster: {e}"))?;
     await_voters(&ch).await?;
     let map = ch.map::<Bytes, Bytes>("bench");
-    send_report(&Report::Ready { at: None });
+    send_report(&Report::Ready);
     while let Some(instruction) = instructions.recv().await {
         let Instruction::StoreRound(params) = instruction else { continue };
         send_report(&Report::Done(run_round(&map, params).await?));

@@ -50,28 +50,28 @@ fn load(name: impl Into<String>, target: &'static str, shown: Metrics, args: &st
     Workload { name: name.into(), target, args, shown }
 }
 
-/// Returns the workloads that have performance targets. In a target, "floor" is the result of bare
-/// sockets; "pumped" members are driven from the application's thread.
+/// Returns the workloads that have performance targets. In a target, "pumped" members are
+/// driven from the application's thread.
 pub(super) fn targets(a: &TableArgs) -> Vec<Workload> {
     let java = if a.peer == Some(Implementation::Java) { " --peer java" } else { "" };
     const LATENCY_TARGET: &str = "p50 <= 0.75 x, p99 <= 1.25 x JGroups";
     let rounds = format!("--rounds {}", a.rounds);
     let timed = format!("--time {}ms {rounds}", a.time.as_millis());
-    let (flood, calls) = (format!("{timed} --floor{java}"), format!("--count 5000 {rounds}"));
+    let (flood, calls) = (format!("{timed}{java}"), format!("--count 5000 {rounds}"));
     #[rustfmt::skip]
     let per_transport = [
         ("4 members, all send 64 B", "<= 0.15 us, >= 3 M/s, >= 8 x JGroups", RATES, format!("mcast --size 64 {flood}")),
-        ("4 members, all send 1 KB", "<= 1.5 x floor CPU, >= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
+        ("4 members, all send 1 KB", ">= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
         ("4 members, all send 10 KB", ">= 80 k/s (800 MB/s)", RATES, format!("mcast --size 10k {flood}")),
         ("4 members, all send 60 KB", ">= 13.3 k/s (800 MB/s)", RATES, format!("mcast --size 60k {flood}")),
         ("4 members, one sends 1 KB", ">= 2 x JGroups", RATES, format!("mcast --senders 1 {flood}")),
-        ("typed topic, all publish 1 KB", "-", RATES, format!("mcast --topic {timed} --floor")),
+        ("typed topic, all publish 1 KB", "-", RATES, format!("mcast --topic {timed}")),
         ("fixed rate, 1 KB", "-", FIXED_RATE, format!("mcast --load 10,50,80 {timed}")),
-        ("round trip 64 B", LATENCY_TARGET, LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
-        ("round trip 64 B, pumped", "-", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
-        ("synchronous multicast to 4", LATENCY_TARGET, LATENCY, format!("rsvp {calls} --floor{java}")),
-        ("synchronous publish to 4", "p50 <= 0.5 x JGroups", LATENCY, format!("rsvp --topic {calls} --floor{java}")),
-        ("synchronous multicast to 4, pumped", "-", LATENCY, format!("rsvp --pumped {calls} --floor")),
+        ("round trip 64 B", LATENCY_TARGET, LATENCY, format!("rtt --nodes 2 {calls}{java}")),
+        ("round trip 64 B, pumped", "-", LATENCY, format!("rtt --nodes 2 --pumped {calls}")),
+        ("synchronous multicast to 4", LATENCY_TARGET, LATENCY, format!("rsvp {calls}{java}")),
+        ("synchronous publish to 4", "p50 <= 0.5 x JGroups", LATENCY, format!("rsvp --topic {calls}{java}")),
+        ("synchronous multicast to 4, pumped", "-", LATENCY, format!("rsvp --pumped {calls}")),
         ("RPC to 3 members", LATENCY_TARGET, WRITES,
             format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
         ("kill -9 to view", "<= 100 ms", CRASH, format!("crash {rounds}{java}")),
@@ -153,11 +153,11 @@ pub(super) async fn run(
     }
     if !json {
         output::line(&format!(
-            "| workload | target | rgroups {} | unencrypted bare sockets (rgroups / sockets) | \
+            "| workload | target | rgroups {} | \
              unencrypted JGroups (rgroups / JGroups) | command: cargo dev-bench |",
             key::label(&a.stack)
         ));
-        output::line("|---|---|---|---|---|---|");
+        output::line("|---|---|---|---|---|");
     }
     let (mut failed, mut java_failed) = (Vec::new(), Vec::new());
     for (index, load) in loads.iter().enumerate() {
@@ -223,10 +223,9 @@ fn empty_cell() -> String {
     "-".to_owned()
 }
 
-/// Returns the cells for rgroups, bare sockets and JGroups.
-fn cells(shown: Metrics, r: &Value) -> [String; 3] {
-    let columns =
-        [("median", r["failed"].as_str()), ("floor", None), ("java", r["java_error"].as_str())];
+/// Returns the cells for rgroups and JGroups.
+fn cells(shown: Metrics, r: &Value) -> [String; 2] {
+    let columns = [("median", r["failed"].as_str()), ("java", r["java_error"].as_str())];
     columns.map(|(column, error)| {
         if let Some(error) = error {
             // A view, such as `[A|2]`, would otherwise end the cell.
@@ -261,16 +260,16 @@ mod tests {
     fn row_shows_medians_and_ratios() {
         let r = json!({
             "median": {"msgs_per_s": 250_000.0, "cpu_us_per_delivery_members": 0.8},
-            "floor": {"msgs_per_s": 1_250_000.0}, "ratio_to_floor": {"msgs_per_s": 0.2},
+            "java": {"msgs_per_s": 1_250_000.0}, "ratio_to_java": {"msgs_per_s": 0.2},
         });
-        assert_eq!(cells(RATES, &r), ["250 k/s, 0.80 us", "1.25 M/s (0.20)", "-"]);
+        assert_eq!(cells(RATES, &r), ["250 k/s, 0.80 us", "1.25 M/s (0.20)"]);
     }
 
     #[test]
     fn failure_is_shown_in_the_cell_of_its_implementation() {
         let r = json!({"median": {"calls_per_s": 5.0}, "java_error": "left [A|2]"});
-        assert_eq!(cells(CALLS, &r), ["5/s", "-", "failed: left [A\\|2]"]);
-        assert_eq!(cells(CALLS, &json!({"failed": "timed out"})), ["failed: timed out", "-", "-"]);
+        assert_eq!(cells(CALLS, &r), ["5/s", "failed: left [A\\|2]"]);
+        assert_eq!(cells(CALLS, &json!({"failed": "timed out"})), ["failed: timed out", "-"]);
     }
 
     #[test]
@@ -278,7 +277,7 @@ mod tests {
         let at = |percent: u8| json!({"percent": percent, "median": {"latency_p99.9_us": 70e3}});
         let workload = load("fixed", "-", FIXED_RATE, "mcast --load");
         let expected = [10, 80].map(|percent| {
-            format!("| fixed, {percent} % of capacity | - | p99.9 70 ms | - | - | `mcast --load` |")
+            format!("| fixed, {percent} % of capacity | - | p99.9 70 ms | - | `mcast --load` |")
         });
         assert_eq!(rows(&workload, &json!({"loads": [at(10), at(80)]})), expected);
     }

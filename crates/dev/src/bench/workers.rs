@@ -10,7 +10,6 @@ use rgroups::{Config, ConfigError};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::{join, output};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -69,18 +68,11 @@ impl WorkerPool {
             | WorkerRole::InlineInvoker
             | WorkerRole::Store
             | WorkerRole::Watcher => "member",
-            WorkerRole::BareSockets | WorkerRole::Echo => "bare-socket worker",
             WorkerRole::Java => "Java member",
         };
-        let is_baseline =
-            matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo | WorkerRole::Java);
-        if is_baseline && (a.link.is_some() || !a.hosts.is_empty()) {
-            return Err(Failure::usage(
-                "--link and --host support only rgroups members, not bare sockets or JGroups",
-            )
-            .hint(
-                "use `bench mcast`, `rtt` or another member benchmark without --floor and --peer",
-            ));
+        if peer == WorkerRole::Java && (a.link.is_some() || !a.hosts.is_empty()) {
+            let message = "--link and --host support only rgroups members, not JGroups";
+            return Err(Failure::usage(message).hint("omit --peer"));
         }
         let hosts = Hosts::create(a)?;
         let spec = spec(a, peer, &hosts)?;
@@ -101,8 +93,7 @@ impl WorkerPool {
         Ok(workers)
     }
 
-    /// Starts the workers, waits until all are ready, and sends bare-socket workers the addresses
-    /// of their peers.
+    /// Starts the workers, and waits until all are ready.
     pub(super) async fn start_all(&mut self) -> Result<(), Failure> {
         let mut ready = BTreeMap::new();
         let end = Instant::now() + READY_TIMEOUT;
@@ -111,13 +102,9 @@ impl WorkerPool {
         }
         while ready.len() < self.processes.len() {
             let (number, report) = self.next(end, &ready).await?;
-            if let Report::Ready { at } = report {
-                ready.insert(number, at);
+            if let Report::Ready = report {
+                ready.insert(number, ());
             }
-        }
-        let at: Vec<SocketAddr> = ready.into_values().flatten().collect();
-        if !at.is_empty() {
-            self.instruct(&Instruction::Peers { at }).await;
         }
         Ok(())
     }
@@ -245,8 +232,7 @@ pub(super) fn cluster_name() -> String {
 
 /// Builds the workers' settings, with addresses and ports specific to this run.
 fn spec(a: &WorkerArgs, peer: WorkerRole, hosts: &Hosts) -> Result<WorkerSpec, Failure> {
-    let tcp = a.transport == Transport::Tcp
-        && !matches!(peer, WorkerRole::BareSockets | WorkerRole::Echo);
+    let tcp = a.transport == Transport::Tcp;
     let hosts = if tcp { hosts.tcp_addresses(&a.stack.define)? } else { Vec::new() };
     // The bind address depends on the host, so `Process::start` sets it.
     let mut define = Vec::new();

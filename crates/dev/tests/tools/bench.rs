@@ -1,4 +1,4 @@
-//! `bench`: benchmarks of members and bare sockets in separate processes, and result comparison.
+//! `bench`: benchmarks of members in separate processes, and result comparison.
 
 use crate::PROGRAM;
 use rgroups_test_support::{CommandOutput, Proc, TIMEOUT};
@@ -16,21 +16,19 @@ fn result_of(words: &str, more: &[&str]) -> Value {
     ended.objects().pop().expect("a result")
 }
 
-/// Runs three members with two senders, and bare sockets as the baseline.
+/// Runs three members with two senders.
 fn mcast_delivers_all_messages(transport: &str) {
     let load = ["mcast", "--transport", transport, "--nodes", "3", "--senders", "2"];
-    let amount = ["--size", "100", "--count", "500", "--rounds", "2", "--warm-up", "0", "--floor"];
+    let amount = ["--size", "100", "--count", "500", "--rounds", "2", "--warm-up", "0"];
     let ended = bench(&[&load[..], &amount].concat());
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let result = ended.objects().pop().expect("a result");
     assert_eq!(result["rounds"].as_array().map(Vec::len), Some(2), "{result}");
     for round in result["rounds"].as_array().expect("rounds") {
         assert_eq!(round["delivered"], json!(2 * 3 * 500), "{round}");
-        assert_eq!(round["floor"]["delivered"], round["delivered"], "{round}");
         let p50 = round["latency_us"]["p50"].as_f64().expect("a number");
         assert!(p50 > 0.0, "{round}");
     }
-    assert!(result["rate_ratio_to_floor"].as_f64().is_some_and(|r| r > 0.0), "{result}");
 }
 
 #[test]
@@ -84,22 +82,6 @@ fn store_fails_if_etcd_does_not_start() {
 }
 
 #[test]
-fn topics_are_compared_with_raw_messages() {
-    let ended = bench(&["topics", "--nodes=2", "--time=100ms", "--rounds=1", "--warm-up=0"]);
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
-    let results = ended.objects();
-    let workloads: Value = results.iter().map(|r| json!([r["transport"], r["size"]])).collect();
-    assert_eq!(workloads, json!([["udp", 64], ["udp", 1000], ["tcp", 64], ["tcp", 1000]]));
-    for result in results {
-        let rate = |kind: &str| result["msgs_per_s"][kind].as_f64().expect("a rate");
-        for kind in ["bytes", "struct"] {
-            let ratio = result["ratio_to_raw"][kind].as_f64().expect("a ratio");
-            assert!((ratio - rate(kind) / rate("raw")).abs() < 1e-6, "{result}");
-        }
-    }
-}
-
-#[test]
 fn synchronous_publish_is_compared_with_synchronous_multicast() {
     let result = result_of("rsvp --topic --nodes=3 --count=50", &[]);
     assert!(result["ratio_to_raw"]["latency_p50_us"].as_f64().is_some_and(|r| r > 0.0), "{result}");
@@ -107,9 +89,11 @@ fn synchronous_publish_is_compared_with_synchronous_multicast() {
 
 #[test]
 fn mcast_publishes_to_a_typed_topic() {
-    let result = result_of("mcast --topic --transport=tcp --nodes=3 --size=5k --count=200", &[]);
-    assert_eq!(result["topic"], "struct", "{result}");
-    assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 200), "{result}");
+    for (option, kind) in [("--topic", "struct"), ("--topic=bytes", "bytes")] {
+        let result = result_of("mcast --transport=tcp --nodes=3 --size=5k --count=200", &[option]);
+        assert_eq!(result["topic"], kind, "{result}");
+        assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 200), "{result}");
+    }
 }
 
 #[test]
@@ -159,21 +143,9 @@ fn table_continues_after_jgroups_fails() {
     for row in &ended.stdout[2..] {
         let cells: Vec<&str> = row.split(" | ").collect();
         assert!(cells[2].contains(" ms, alone "), "{row}");
-        assert!(cells[4].starts_with("failed: ") && cells[4].contains("`java`"), "{row}");
+        assert!(cells[3].starts_with("failed: ") && cells[3].contains("`java`"), "{row}");
     }
     assert!(ended.stderr.contains("[2/2] join of the 4th member, tcp"), "{ended:?}");
-}
-
-#[test]
-fn bare_sockets_can_be_measured_alone() {
-    for transport in ["udp", "tcp"] {
-        let base_args = ["--nodes", "3", "--size", "100", "--count", "500", "--rounds", "1"];
-        let ended = bench(&[&[transport][..], &base_args, &["--warm-up", "0"]].concat());
-        assert_eq!(ended.code, Some(0), "{}", ended.stderr);
-        let result = ended.objects().pop().expect("a result");
-        assert_eq!(result["bench"], json!(transport));
-        assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 500), "{result}");
-    }
 }
 
 #[test]
@@ -195,7 +167,7 @@ fn table_runs_the_selected_workload() {
     let ended = bench(&one);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let line = ended.objects().pop().expect("a line");
-    assert!(line["result"]["rate_ratio_to_floor"].as_f64().is_some_and(|r| r > 0.0), "{line}");
+    assert!(line["result"]["median"]["msgs_per_s"].as_f64().is_some_and(|r| r > 0.0), "{line}");
     assert_eq!(bench(&["overload", "--only", "no such load"]).code, Some(2));
 }
 
@@ -241,16 +213,11 @@ fn rtt_and_rsvp_measure_latency() {
 }
 
 #[test]
-fn pumped_latency_is_compared_with_bare_sockets() {
-    for (load, transport) in [("rtt", "udp"), ("rsvp", "tcp")] {
-        let base_args = ["--nodes", "3", "--count", "50", "--rounds", "1", "--warm-up", "0"];
-        let ended = bench(
-            &[&[load, "--transport", transport, "--pumped", "--floor"][..], &base_args].concat(),
-        );
-        let measured = median(&ended, "latency_p50_us");
-        let result = ended.objects().pop().expect("a result");
-        let of = |key: &str| result[key]["latency_p50_us"].as_f64().expect("a number");
-        assert!((of("ratio_to_floor") - measured / of("floor")).abs() < 1e-6, "{result}");
+fn pumped_members_measure_latency() {
+    for load in ["rtt --transport=udp", "rsvp --transport=tcp"] {
+        let result = result_of(load, &["--pumped", "--nodes=3", "--count=50"]);
+        assert_eq!(result["pumped"], true, "{result}");
+        assert!(result["median"]["latency_p50_us"].as_f64().is_some_and(|us| us > 0.0), "{result}");
     }
 }
 
@@ -313,11 +280,8 @@ fn invalid_benchmark_options_are_rejected() {
         &["mcast", "--topic", "--peer", "java"],
         &["mcast", "--host=127.0.0.1"],
         &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "--nodes=2"],
-        &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "--floor"],
+        &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "--peer=java"],
         &["mcast", "--host=127.0.0.1", "--host=127.0.0.1", "-Dname=two words"],
-        &["udp", "--load"],
-        &["udp", "--floor"],
-        &["tcp", "--order", "total"],
         &["rtt", "--nodes", "1"],
         &["rsvp", "--level", "twice"],
         &["rpc", "--nodes", "3", "--copies", "3"],

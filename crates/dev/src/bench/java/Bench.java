@@ -277,7 +277,7 @@ public class Bench implements Receiver {
             return "{\"is\":\"done\",\"delivered\":" + delivered + ",\"bytes\":" + bytes
                     + ",\"wall_us\":" + (System.nanoTime() - began) / 1000 + ",\"cpu_us\":" + (processorTime() - cpu) / 1000
                     + ",\"peak_kb\":" + peak() + ",\"latency\":" + counted(latencies) + ",\"writes\":" + counted(writes)
-                    + ",\"retransmitted\":0,\"datagrams_sent\":0,\"blocked_ms\":0,\"turns\":0,\"lost\":0}";
+                    + ",\"retransmitted\":0,\"datagrams_sent\":0,\"blocked_ms\":0,\"turns\":0}";
         }
 
         private static List<List<Long>> counted(List<Long> values) {
