@@ -90,14 +90,14 @@ def markdown_table(entries: list[tuple[str, dict, str]], is_encrypted: bool) -> 
     """Returns a line for each label, row and figure, or nothing if rgroups ran in none."""
     lines = []
     for name, row, figure in entries:
-        ours = [find_rgroups(row, transport, is_encrypted) for transport in ("udp", "tcp")]
+        ours = [find_rgroups(row, transport, is_encrypted) for transport in ("tcp", "udp")]
         if not any(ours):
             continue
         cells = [rgroups_cell(result, figure) for result in ours]
         lines.append(f"| {name} | {' | '.join(cells)} | {peer_cell(row, ours, figure)} |")
     if not lines:
         return ""
-    header = "| Workload | rgroups, UDP (default) | rgroups, TCP | Best other system |"
+    header = "| Workload | rgroups (default, TCP) | rgroups on UDP | Best other system |"
     return "\n".join([header, "|---|---|---|---|", *lines])
 
 

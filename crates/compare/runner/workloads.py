@@ -83,8 +83,8 @@ class Setup:
 PUBLISH = Operation.PUBLISH
 CALL = Operation.CALL
 
-ENCRYPTED = ["rgroups-udp-key", "rgroups-tcp-key", "zenoh-tls"]
-PLAIN = ["rgroups-udp", "rgroups-tcp", "zenoh", "dds"]
+ENCRYPTED = ["rgroups-tcp-key", "rgroups-udp-key", "zenoh-tls"]
+PLAIN = ["rgroups-tcp", "rgroups-udp", "zenoh", "dds"]
 
 RATE_FIGURES = ["per_s", "cpu_us", "wire_B", "packets"]
 LATENCY_FIGURES = ["p50_us", "p99_us", "cpu_us", "packets", "switches"]
@@ -155,7 +155,7 @@ def acknowledged() -> Setup:
         name = f"acknowledged by 3, 64 B, {tasks:,} at a time"
         job = Job(Operation.PUBLISH_AND_WAIT, 0, 0, 64, tasks=tasks)
         rows.append(Row(name, [job], ["per_s", "p50_us", "cpu_us", "packets"], seconds=0.5))
-    systems = [*ENCRYPTED, "nats-asap-tls", "nats-tls", "rgroups-udp", "dds"]
+    systems = [*ENCRYPTED, "nats-asap-tls", "nats-tls", "rgroups-tcp", "dds"]
     return Setup(systems, ONE_TO_THREE, rows)
 
 
@@ -233,8 +233,8 @@ def order() -> Setup:
             headline="1 KB messages in total order",
         ),
     ]
-    encrypted = ["rgroups-udp-total-key", "rgroups-tcp-total-key", "corosync-key"]
-    return Setup([*encrypted, "rgroups-udp-total", "corosync"], [[0], [0], [0]], rows)
+    encrypted = ["rgroups-tcp-total-key", "rgroups-udp-total-key", "corosync-key"]
+    return Setup([*encrypted, "rgroups-tcp-total", "corosync"], [[0], [0], [0]], rows)
 
 
 WORKLOADS = {

@@ -2,7 +2,8 @@
 //!
 //! | option | effect |
 //! |---|---|
-//! | `udp`, `tcp` | selects the preset |
+//! | `tcp` | keeps the default stack |
+//! | `udp` | selects the UDP preset |
 //! | `key` | encrypts with a cluster key |
 //! | `total` | adds total order |
 //! | `broadcast` | publishes to broadcast topics |
@@ -15,7 +16,6 @@ use rgroups::topic::{Item, Subscription, Topic};
 use rgroups::{Address, Channel, Config};
 use rgroups_compare::{Args, System, TOPICS, host};
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The value of every message, request and response.
@@ -82,11 +82,7 @@ impl System for Member {
 }
 
 fn config(args: &Args) -> Result<Config> {
-    let mut config = if args.has("tcp") {
-        Config::tcp([SocketAddr::from((host(0), 7800))])
-    } else {
-        Config::default()
-    };
+    let mut config = if args.has("udp") { Config::udp() } else { Config::default() };
     if args.has("total") {
         config = config.with_total_order()?;
     }
