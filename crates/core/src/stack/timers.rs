@@ -21,8 +21,8 @@ const RECENT: usize = 4;
 /// All timers of a stack.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// The latest timers. Most are deadlines of operations, and are disarmed before they have to be
-    /// indexed.
+    /// The latest timers, oldest first. Most are deadlines of operations, and are disarmed before they
+    /// have to be indexed.
     recent: SmallVec<[(Id, Slot); RECENT]>,
     /// The other timers, in firing order.
     due: BTreeMap<Slot, Id>,
@@ -46,7 +46,7 @@ impl Timers {
             None => {}
         }
         if self.recent.len() == RECENT {
-            self.index_recent();
+            self.index_oldest();
         }
         self.recent.push(((layer, key), (at, self.next)));
         self.next += 1;
@@ -56,11 +56,20 @@ impl Timers {
     /// Disarms `(layer, key)`, if armed.
     pub fn disarm(&mut self, layer: usize, key: TimerKey) {
         match self.recent.iter().position(|(id, _)| *id == (layer, key)) {
-            Some(index) => drop(self.recent.swap_remove(index)),
+            Some(index) => drop(self.recent.remove(index)),
             None => self.remove_indexed((layer, key)),
         }
         self.earliest =
             self.recent.iter().map(|(_, (at, _))| *at).chain(self.earliest_indexed).min();
+    }
+
+    /// Makes room in `recent`. Its other timers may still be disarmed soon.
+    #[inline(never)]
+    fn index_oldest(&mut self) {
+        let (id, slot @ (at, _)) = self.recent.remove(0);
+        self.due.insert(slot, id);
+        self.armed.insert(id, slot);
+        self.earliest_indexed = Some(self.earliest_indexed.map_or(at, |earliest| earliest.min(at)));
     }
 
     #[inline(never)]
@@ -137,6 +146,23 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A send arms one timer until it is admitted, and another until it is acknowledged.
+    #[test]
+    fn short_lived_timers_are_never_indexed() {
+        let mut t = Timers::default();
+        for op in 0..100 {
+            t.arm(0, TimerKey(op), Time(1_000 - op));
+            t.arm(1, TimerKey(op), Time(2_000 - op));
+            assert!(!t.armed.contains_key(&(0, TimerKey(op))), "operation {op}");
+            t.disarm(0, TimerKey(op));
+            assert_eq!(t.next_deadline(), Some(Time(2_000 - op)));
+        }
+        for op in (1..100).rev() {
+            t.disarm(1, TimerKey(op));
+            assert_eq!(t.next_deadline(), Some(Time(2_001 - op)));
+        }
+    }
 
     #[test]
     fn timers_fire_by_deadline_then_by_order_of_arming() {

@@ -39,6 +39,7 @@ use crate::{
     SendRefusal, Spec, StabilityEvent, TimerKey, Traffic, Uuid,
 };
 use acks::PendingAcks;
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -88,7 +89,8 @@ pub struct Rsvp {
     sees_fragments: bool,
     /// The id of the latest synchronous send. The first id is 1.
     last_id: u64,
-    syncs: SmallMap<u64, PendingSync>,
+    /// They are boxed, because a B-tree moves its values at every removal.
+    syncs: SmallMap<u64, Box<PendingSync>>,
     /// Messages that flow control has not admitted yet, by the key of their token.
     queued: SmallMap<u64, send::QueuedCopy>,
     /// The other multicasts whose senders wait for flow control, likewise.

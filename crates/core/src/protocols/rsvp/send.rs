@@ -125,7 +125,7 @@ impl Rsvp {
             accounted: Incidents::default(),
         };
         sync.begin_incidents(&self.ledger);
-        self.syncs.insert(id, sync);
+        self.syncs.insert(id, Box::new(sync));
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);
         }
@@ -203,7 +203,7 @@ impl Rsvp {
             }
             return;
         }
-        if let Some(multicast) = self.syncs.get(&copy.id).and_then(PendingSync::multicast) {
+        if let Some(multicast) = self.syncs.get(&copy.id).and_then(|sync| sync.multicast()) {
             self.jgroups.record_multicast(multicast, short_id, cx);
         }
         // A member that joined while a multicast was queued responds too, although it is not

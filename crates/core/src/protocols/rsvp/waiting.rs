@@ -13,6 +13,7 @@ use crate::{
     AckEvent, AppEvent, Cx, Dir, FlowEvent, Mark, OpId, SendRefusal, SendToken, SyncLevel, Time,
     TimerKey, Trace, Uuid, ViewChange, Withdrawal,
 };
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
@@ -158,6 +159,14 @@ impl PendingSync {
         self.accounted.add(&incidents.filter(is_harmless));
     }
 
+    fn is_complete(&self) -> bool {
+        match self.phase {
+            Phase::Queued { copies } => copies == 0,
+            Phase::Sent => self.addressees.is_settled(),
+            Phase::Detached => !self.may_be_missed(),
+        }
+    }
+
     /// Returns whether a probe could still show that a member has missed the message.
     fn may_be_missed(&self) -> bool {
         self.multicast().is_some() && self.addressees.silent().any(capabilities::flushes)
@@ -280,7 +289,9 @@ impl Rsvp {
         if !matches!(result, AckResult::Received | AckResult::Missed) {
             cx.trace(|| Trace::RsvpAcked { by, id });
         }
-        self.finish_if_complete(id, cx);
+        if sync.is_complete() {
+            self.finish_if_complete(id, cx);
+        }
     }
 
     /// Handles a response with JGroups' RSVP header.
@@ -374,12 +385,7 @@ impl Rsvp {
 
     pub(super) fn finish_if_complete(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(sync) = self.syncs.get(&id) else { return };
-        let is_complete = match sync.phase {
-            Phase::Queued { copies } => copies == 0,
-            Phase::Sent => sync.addressees.is_settled(),
-            Phase::Detached => !sync.may_be_missed(),
-        };
-        if is_complete {
+        if sync.is_complete() {
             cx.mark_if(Mark::SendCompletesWithQueuedCopy, || {
                 self.queued.values().any(|copy| copy.id == id)
             });
@@ -409,14 +415,15 @@ impl Rsvp {
         if is_unreported && end != SyncEnd::Closed && sync.may_be_missed() {
             cx.arm_if_idle(REMIND, sync.repeat_at);
             let addressees = sync.addressees.clone();
-            self.syncs.insert(id, PendingSync { phase: Phase::Detached, addressees, ..sync });
+            self.syncs
+                .insert(id, Box::new(PendingSync { phase: Phase::Detached, addressees, ..*sync }));
         }
         let Some(token) = token else { return };
         let outcome = sync.addressees.into_outcome(end);
         cx.resolve_sync(token, SyncOutcome { incidents, accounted, ..outcome });
     }
 
-    pub(super) fn remove(&mut self, id: u64, cx: &mut Cx<'_>) -> Option<PendingSync> {
+    pub(super) fn remove(&mut self, id: u64, cx: &mut Cx<'_>) -> Option<Box<PendingSync>> {
         let sync = self.syncs.remove(&id)?;
         cx.disarm(TimerKey(id));
         if self.with_short_id.remove(&id) && self.with_short_id.len() + 1 == MAX_SHORT_IDS {
@@ -438,7 +445,7 @@ impl Rsvp {
     pub(super) fn disconnect(&mut self, cx: &mut Cx<'_>) {
         for id in self.pending_ids() {
             let queued = self.syncs.get(&id).filter(|sync| sync.is_queued());
-            if let Some(op) = queued.and_then(PendingSync::op) {
+            if let Some(op) = queued.and_then(|sync| sync.op()) {
                 cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
             } else {
                 self.finish(id, SyncEnd::Closed, cx);
