@@ -21,11 +21,14 @@ pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
     if let Some((start, payloads)) = crate::RunStart::decode(Context::default(), &packet) {
         let frame = Frame::decode(packet.clone());
+        let flags = start.fragment.map(|_| crate::RunFragment::FLAGS).unwrap_or_default();
+        let fragment = start.fragment.map(crate::RunFragment::header);
         let matches_run = |m: &Message| {
             m.src == Some(start.src.into())
                 && m.dest == start.dest.map(|dest| dest.member.into())
-                && m.flags.is_empty()
-                && m.headers.len() == 2 + usize::from(start.wrapped)
+                && m.flags == flags
+                && m.headers.fragment() == fragment
+                && m.headers.len() == 2 + usize::from(start.wrapped || fragment.is_some())
         };
         let all = frame.as_ref().is_ok_and(|f| f.messages().iter().all(matches_run));
         assert!(all, "run and frame decoders disagree on source or headers");

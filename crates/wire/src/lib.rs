@@ -80,7 +80,7 @@ pub use object::{Object, Value};
 pub use ping::PingData;
 pub use primitive::WriteExt;
 pub use reader::{Decoded, MAX_MESSAGES, Reader};
-pub use run::{Payloads, RunDest, RunStart, seqno_header};
+pub use run::{Payloads, RunDest, RunFragment, RunStart, seqno_header};
 pub use show::show_frame;
 pub use stable_payload::{StablePayload, StablePayloadKind};
 pub use validate::{EncodeError, check_name};

@@ -7,12 +7,12 @@
 
 use crate::address_codec::{NULL, UUID};
 use crate::frame::{LIST, MULTICAST, is_padding};
-use crate::header::{NakAckHeader, UnicastHeader, class};
+use crate::header::{FragHeader, NakAckHeader, UnicastHeader, class};
 use crate::message_codec::{DEST, SRC};
 use crate::primitive::WriteExt;
 use crate::wrapped::Wrapped;
 use crate::{
-    Address, Context, Counter, Encode, Header, MAX_MESSAGES, ProtId, Uuid, Writer, wrapped,
+    Address, Context, Counter, Encode, Flags, Header, MAX_MESSAGES, ProtId, Uuid, Writer, wrapped,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -37,6 +37,58 @@ pub struct RunStart {
     pub wrapped: bool,
     /// The destination of a run of unicasts; `None` for multicasts.
     pub dest: Option<RunDest>,
+    /// The first message's position in a fragmented unicast, if the run consists of fragments. Each of
+    /// them fills a packet, so they are never encoded or decoded as a list.
+    pub fragment: Option<RunFragment>,
+}
+
+/// A fragment in a run: a unicast with the flag `NO_FC`, whose first header is that of FRAG2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunFragment {
+    /// The id of the fragmented message.
+    pub id: u32,
+    /// The index of the fragment. It is above 0, because the first fragment has further headers.
+    pub index: u8,
+    /// The number of fragments of the message.
+    pub total: u8,
+}
+
+impl RunFragment {
+    /// The flags of a fragment.
+    pub const FLAGS: Flags = Flags::NO_FC;
+    /// The bytes that precede the body of its header: the number of headers, protocol id and class.
+    const PREFIX: [u8; 6] = {
+        let ([p0, p1], [m0, m1]) = (ProtId::FRAG2.0.to_be_bytes(), class::FRAG.to_be_bytes());
+        [0, 3, p0, p1, m0, m1]
+    };
+
+    /// Returns the fragment that is `count` messages later in the run.
+    #[must_use]
+    #[inline]
+    pub fn after(self, count: usize) -> Self {
+        Self { index: self.index.wrapping_add(count as u8), ..self }
+    }
+
+    /// Returns its FRAG2 header.
+    #[must_use]
+    #[inline]
+    pub fn header(self) -> FragHeader {
+        FragHeader {
+            id: self.id.into(),
+            frag: self.index.into(),
+            total: self.total.into(),
+            needs_deserialization: false,
+            original_type: 0,
+        }
+    }
+
+    /// Reads the number of headers and the FRAG2 header. Returns it with the remaining bytes.
+    fn read(m: &[u8]) -> Option<(Self, &[u8])> {
+        let (id, m) = read_clong(m.strip_prefix(&Self::PREFIX)?)?;
+        let (&[1, index, 1, total, 0, 0, 0], m) = m.split_first_chunk()? else { return None };
+        let id = u32::try_from(id).ok()?;
+        (1..total).contains(&index).then_some((Self { id, index, total }, m))
+    }
 }
 
 /// The destination of a run of unicasts.
@@ -98,6 +150,10 @@ impl RunStart {
         let mut len = Counter(PREFIX_LEN + connection + 7 + self.cluster.len() + 4 + payload.len());
         len.clong(seqno);
         self.encode_sequencer_header(payload, &mut len);
+        if let Some(fragment) = self.fragment {
+            len.put(&RunFragment::PREFIX[2..]);
+            fragment.header().encode(&mut len);
+        }
         len.0
     }
 
@@ -126,7 +182,9 @@ impl RunStart {
         w.u16(context.version.0);
         match self.dest {
             Some(dest) => {
-                w.put(&[0, 0, 0, DEST | SRC, 0, 0]);
+                let flags = if self.fragment.is_some() { RunFragment::FLAGS.bits() } else { 0 };
+                let [f0, f1] = flags.to_be_bytes();
+                w.put(&[0, 0, 0, DEST | SRC, f0, f1]);
                 Address::Uuid(dest.member).encode(w);
             }
             None => w.put(&[MULTICAST, 0, 0, SRC, 0, 0]),
@@ -137,6 +195,7 @@ impl RunStart {
     /// Appends a packet with one message per payload.
     pub fn encode(&self, context: Context, payloads: &[Bytes], w: &mut impl Writer) {
         let is_single = payloads.len() == 1;
+        debug_assert!(is_single || self.fragment.is_none(), "a packet has only one fragment");
         match is_single {
             true => self.encode_single_start(context, w),
             false => self.encode_list_start(context, payloads.len(), w),
@@ -146,10 +205,13 @@ impl RunStart {
         let trailer = Trailer::new(self.dest, &self.cluster);
         let mut seqno = self.first;
         for payload in payloads {
-            if is_single {
-                w.put(&start[LISTED.len()..]);
-            } else {
+            if !is_single {
                 w.put(&start);
+            } else if let Some(fragment) = self.fragment {
+                w.put(&RunFragment::PREFIX);
+                fragment.header().encode(w);
+            } else {
+                w.put(&start[LISTED.len()..]);
             }
             self.encode_sequencer_header(payload, w);
             w.put(&seqno_prefix);
@@ -172,7 +234,13 @@ impl RunStart {
             (true, true) => m.strip_prefix(&[NULL])?,
             (true, false) => m,
             (false, true) => m.strip_prefix(&[0, 0, SRC, 0, 0])?,
-            (false, false) => m.strip_prefix(&[0, 0, DEST | SRC, 0, 0])?,
+            (false, false) => {
+                let (flags, m) = m.strip_prefix(&[0, 0, DEST | SRC])?.split_first_chunk()?;
+                if *flags == RunFragment::FLAGS.bits().to_be_bytes() {
+                    return Self::decode_fragment(packet, m);
+                }
+                (*flags == [0, 0]).then_some(m)?
+            }
         };
         let (member, m) =
             if is_multicast { (None, m) } else { read_uuid(m).map(|(u, m)| (Some(u), m))? };
@@ -232,7 +300,34 @@ impl RunStart {
         };
         is_padding(m).then_some(())?;
         let cluster = packet.slice_ref(cluster);
-        Some((RunStart { src, cluster, prot, first, wrapped, dest }, payloads))
+        Some((RunStart { src, cluster, prot, first, wrapped, dest, fragment: None }, payloads))
+    }
+
+    /// Decodes a packet with one fragment. `m` is the part of it that follows the message's flags.
+    #[inline(never)]
+    fn decode_fragment(packet: &Bytes, m: &[u8]) -> Option<(RunStart, Payloads)> {
+        let (member, m) = read_uuid(m)?;
+        let (src, m) = read_uuid(m)?;
+        let (fragment, m) = RunFragment::read(m)?;
+
+        let prot = ProtId(i16::from_be_bytes(*m.first_chunk()?));
+        let (header_start, m) = m.split_first_chunk()?;
+        let (first, m) = read_clong(m)?;
+        let (&[c0, c1, 0], m) = m.split_first_chunk()? else { return None };
+        let dest = Some(RunDest { member, conn_id: i16::from_be_bytes([c0, c1]) });
+        let is_unicast = prot == ProtId::UNICAST3 || prot == ProtId::UNICAST4;
+        (is_unicast && *header_start == seqno_prefix(prot, dest)).then_some(())?;
+
+        let (cluster, m) = read_name(m.strip_prefix(&TP_PREFIX)?)?;
+        let (len, m) = m.strip_prefix(&[0])?.split_first_chunk()?;
+        let (payload, rest) =
+            m.split_at_checked(usize::try_from(i32::from_be_bytes(*len)).ok()?)?;
+        (!payload.is_empty() && is_padding(rest)).then_some(())?;
+
+        let cluster = packet.slice_ref(cluster);
+        let fragment = Some(fragment);
+        let start = RunStart { src, cluster, prot, first, wrapped: false, dest, fragment };
+        Some((start, Payloads::from_buf([packet.slice_ref(payload)])))
     }
 }
 

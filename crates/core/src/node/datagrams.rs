@@ -89,6 +89,7 @@ pub(super) fn join_runs(run: &mut NetEvent, next: &mut NetEvent) -> bool {
         && (start.src, start.prot, start.dest)
             == (next_start.src, next_start.prot, next_start.dest)
         && (start.wrapped, &start.cluster) == (next_start.wrapped, &next_start.cluster)
+        && next_start.fragment == start.fragment.map(|first| first.after(payloads.len()))
         && payloads.len() + more.len() <= MAX_JOINED_MESSAGES;
     if continues {
         payloads.append(more);

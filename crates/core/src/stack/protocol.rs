@@ -60,6 +60,9 @@ pub struct Interests {
     pub up_with: Option<ProtId>,
     /// Payloads in both directions, for [`Protocol::on_payload`]. Use it instead of `down` and `up`.
     pub payloads: Traffic,
+    /// Whether [`Protocol::run_down`] and [`Protocol::run_up`] can handle runs of
+    /// [fragments](crate::MessageRun::fragment). Otherwise the layer gets those messages individually.
+    pub fragment_runs: bool,
     /// Events in both directions, except for [`FrequentEvents`].
     pub events: bool,
     /// The frequent events, in addition to `events`.

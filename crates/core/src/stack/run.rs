@@ -272,7 +272,9 @@ impl Stack {
     #[inline(never)]
     fn walk_run_down(&mut self, now: Time, from: usize, mut run: MessageRun) {
         for &Hop { layer, payload_only } in self.routes.down(run.is_multicast()).below(from) {
-            let flow = if payload_only {
+            let flow = if run.fragment.is_some() && !self.info[layer].interests.fragment_runs {
+                RunFlow::Split
+            } else if payload_only {
                 self.inner.call(&mut self.layers, now, layer, |p, cx| {
                     payloads::run(p, Dir::Down, &mut run, cx)
                 })
@@ -305,16 +307,20 @@ impl Stack {
         let (multicast, header_ids) = (run.is_multicast(), run.header_ids());
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
-            let flow =
-                if info.interests.up.wants(multicast) || header_ids.intersects(info.header_ids) {
-                    self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
-                } else if info.interests.payloads.wants(multicast) {
-                    self.inner.call(&mut self.layers, now, layer, |p, cx| {
-                        payloads::run(p, Dir::Up, &mut run, cx)
-                    })
-                } else {
-                    continue;
-                };
+            let wants_messages =
+                info.interests.up.wants(multicast) || header_ids.intersects(info.header_ids);
+            if !wants_messages && !info.interests.payloads.wants(multicast) {
+                continue;
+            }
+            let flow = if run.fragment.is_some() && !info.interests.fragment_runs {
+                RunFlow::Split
+            } else if wants_messages {
+                self.inner.call(&mut self.layers, now, layer, |p, cx| p.run_up(&mut run, cx))
+            } else {
+                self.inner.call(&mut self.layers, now, layer, |p, cx| {
+                    payloads::run(p, Dir::Up, &mut run, cx)
+                })
+            };
             match flow {
                 RunFlow::Split => {
                     debug_assert!(
@@ -330,6 +336,10 @@ impl Stack {
                     return self.queue_emissions();
                 }
             }
+        }
+        if run.fragment.is_some() {
+            // This stack lacks FRAG2, which the general path reports.
+            return self.work.push(Work::Up(self.layers.len(), run.into_batch()));
         }
         self.inner.app.push_back(AppEvent::Deliver(MessageBatch::Run(run)));
     }

@@ -7,7 +7,7 @@
 use super::message_batch::plain_payload;
 use crate::types::batch::ProtIdSet;
 use crate::types::send;
-use crate::wire::{Body, Payloads, ProtId, RunDest, seqno_header};
+use crate::wire::{Body, Payloads, ProtId, RunDest, RunFragment, seqno_header};
 use crate::{Batch, Consumed, Message, Ordered, Pool, Priority, Receipt, Uuid, wire};
 use alloc::boxed::Box;
 
@@ -16,7 +16,8 @@ use bytes::Bytes;
 /// A *run*: regular messages of one sender that have one destination, byte payloads and consecutive
 /// sequence numbers, and differ in nothing else. No payload is empty.
 ///
-/// Only *plain* sends can join a run: those without flags, headers or send options.
+/// Only *plain* sends can join a run: those without flags, headers or send options. The
+/// exception is a run of [fragments](MessageRun::fragment).
 #[derive(Clone, Debug, Default)]
 pub struct MessageRun {
     /// The sender.
@@ -37,6 +38,10 @@ pub struct MessageRun {
     pub serial: u64,
     /// Whether the messages have the hint [`DIRECT`](wire::Hints::DIRECT).
     pub is_direct: bool,
+    /// The first message's position in a fragmented control unicast, if the run consists of its
+    /// consecutive fragments. A layer gets such a run only if it has
+    /// [asked for them](crate::Interests::fragment_runs).
+    pub fragment: Option<RunFragment>,
 }
 
 /// The position of a run in total order.
@@ -143,6 +148,7 @@ impl MessageRun {
             dest: start.dest,
             numbers: Some((start.prot, start.first)),
             order,
+            fragment: start.fragment,
             ..Self::sent(start.src, payloads)
         }
     }
@@ -197,6 +203,9 @@ impl MessageRun {
         if let Order::By { sender_seqno, .. } = &mut self.order {
             *sender_seqno = sender_seqno.wrapping_add(count as i64);
         }
+        if let Some(fragment) = &mut self.fragment {
+            *fragment = fragment.after(count);
+        }
         if let Some(position) = self.direct_position() {
             self.serial = position.wrapping_add(count as u64);
         }
@@ -220,6 +229,9 @@ impl MessageRun {
         let mut header_ids = self.numbers.map(|(id, _)| ProtIdSet::of(id)).unwrap_or_default();
         if self.order == Order::Wrapped {
             header_ids.add(ProtIdSet::of(ProtId::SEQUENCER));
+        }
+        if self.fragment.is_some() {
+            header_ids.add(ProtIdSet::of(ProtId::FRAG2));
         }
         header_ids
     }
@@ -250,11 +262,16 @@ impl MessageRun {
 
     /// Expands the run into outgoing messages, which have no source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
-        let MessageRun { dest, numbers, payloads, account, order, serial, is_direct, .. } = self;
+        let MessageRun {
+            dest, numbers, payloads, account, order, serial, is_direct, fragment, ..
+        } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
             let receipt = account.receipt(&payload);
-            let mut m =
-                Message { receipt, serial, ..message_of(payload, order == Order::Wrapped).into() };
+            let message = match fragment {
+                Some(first) => fragment_of(payload, first.after(i)),
+                None => message_of(payload, order == Order::Wrapped),
+            };
+            let mut m = Message { receipt, serial, ..message.into() };
             m.dest = dest.map(|dest| dest.member.into());
             m.hints.set(wire::Hints::DIRECT, is_direct);
             if let Some((id, first)) = numbers {
@@ -307,6 +324,12 @@ pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
         headers.put(ProtId::SEQUENCER, inner.header());
     }
     wire::Message { headers, ..wire::Message::multicast(Body::bytes(payload)) }
+}
+
+/// Like [`message_of`], for a run of fragments.
+pub(crate) fn fragment_of(payload: Bytes, fragment: RunFragment) -> wire::Message {
+    let header = wire::Header::Frag(fragment.header());
+    wire::Message::multicast(Body::bytes(payload)).with_header(ProtId::FRAG2, header).into_control()
 }
 
 /// Builds the send request for a payload of a run.

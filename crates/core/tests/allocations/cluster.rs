@@ -5,8 +5,11 @@ use rgroups_core::node::{Bound, DatagramDest, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::{capabilities, send};
+use rgroups_core::wire::route::{Route, RouteFrame};
 use rgroups_core::wire::{Body, Message};
-use rgroups_core::{AppEvent, Command, MessageBatch, OpId, SyncLevel, Time};
+use rgroups_core::{
+    AppEvent, Command, MessageBatch, MessageRun, OpId, RouteEvent, SocketLimits, SyncLevel, Time,
+};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -41,12 +44,17 @@ impl Cluster {
 
     /// Forms a group of `n` members that run `plan`.
     pub(crate) fn with_plan(n: usize, plan: &StackPlan) -> Self {
+        Self::with_socket(n, plan, SocketLimits::default())
+    }
+
+    /// Like [`Cluster::with_plan`], for sockets with these limits.
+    pub(crate) fn with_socket(n: usize, plan: &StackPlan, socket: SocketLimits) -> Self {
         let members = (1..=n as u64).map(|i| {
             let at = SocketAddr::from((Ipv4Addr::LOCALHOST, i as u16));
             let env = NodeEnv {
                 local: capabilities::tagged(i << 32, i, plan.capabilities()),
                 name: format!("m{i}").into(),
-                bound: Bound { transport: at, listeners: Vec::new(), socket: Default::default() },
+                bound: Bound { transport: at, listeners: Vec::new(), socket },
                 seed: i,
                 tracing: false,
             };
@@ -111,6 +119,33 @@ impl Cluster {
         };
         self.members[0].node.submit(self.now, Command::Send(send));
         self.turns();
+    }
+
+    /// Subscribes all members but the first to the direct topic `route`.
+    #[allow(dead_code, reason = "the instruction counts do not use it")]
+    pub(crate) fn subscribe(&mut self, route: &Route) {
+        for member in &mut self.members[1..] {
+            member.node.submit(self.now, Command::Route(RouteEvent::Subscribe(route.clone())));
+        }
+        self.now += Duration::from_millis(10);
+        self.settle();
+    }
+
+    /// Publishes `body` to `route` `messages` times from the first member, and runs until all others have
+    /// consumed all messages.
+    #[allow(dead_code, reason = "the instruction counts do not use it")]
+    pub(crate) fn publish(&mut self, route: &Route, messages: usize, body: &[u8]) {
+        let expected = self.delivered() + (messages * (self.members.len() - 1)) as u64;
+        let frame = RouteFrame { route: route.key(), echo: false, headers: &[], body }.to_bytes();
+        let node = &mut self.members[0].node;
+        let run = MessageRun::sent(node.stack().local(), vec![frame; messages].into());
+        node.submit_batch(self.now, MessageBatch::Run(MessageRun { is_direct: true, ..run }));
+        let deadline = self.now + Duration::from_secs(10);
+        while self.delivered() < expected {
+            assert!(self.now < deadline, "all subscribers deliver all messages");
+            self.now += Duration::from_millis(1);
+            self.settle();
+        }
     }
 
     /// Runs until no datagram is in flight.

@@ -8,7 +8,9 @@ mod cluster;
 
 use bytes::Bytes;
 use cluster::Cluster;
+use rgroups_core::SocketLimits;
 use rgroups_core::plan::StackPlan;
+use rgroups_core::wire::route::{Route, RouteKind};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
@@ -115,4 +117,25 @@ fn the_acknowledgement_of_a_synchronous_send_costs_no_allocation_of_its_own() {
 fn a_multicast_in_total_order_costs_no_allocation_of_its_own() {
     let each = allocations_per_delivery(64, 500, true);
     assert!(each < 0.15, "{each:.3} allocations per delivery");
+}
+
+/// On Ethernet, each chunk of such a topic is a dozen fragments.
+#[test]
+fn a_fragment_of_a_direct_topic_costs_no_allocation_of_its_own() {
+    const TURNS: usize = 10;
+    const MESSAGES: usize = 300;
+    let plan = StackPlan::udp().without("FD_SOCK2").with_routes();
+    let ethernet = SocketLimits { datagram_size: Some(1_472), ..SocketLimits::default() };
+    let mut cluster = Cluster::with_socket(4, &plan, ethernet);
+    let route = Route::new(RouteKind::Topic, "steady");
+    cluster.subscribe(&route);
+    (0..TURNS).for_each(|_| cluster.publish(&route, MESSAGES, &[7; 1000]));
+
+    let (fragments, allocated) = (cluster.counter("FRAG2", "num_frags_sent"), ALLOCATIONS.get());
+    (0..TURNS).for_each(|_| cluster.publish(&route, MESSAGES, &[7; 1000]));
+    let allocated = ALLOCATIONS.get() - allocated;
+    let fragments = cluster.counter("FRAG2", "num_frags_sent") - fragments;
+    assert!(fragments > (2 * TURNS * MESSAGES) as u64, "only {fragments} fragments");
+    let each = allocated as f64 / fragments as f64;
+    assert!(each < 2.0, "{each:.3} allocations per fragment");
 }

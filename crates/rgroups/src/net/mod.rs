@@ -558,7 +558,7 @@ impl Net {
         }
     }
 
-    /// Executes one operation. Datagrams are queued until [`Net::flush`].
+    /// Executes one operation. Datagrams may be queued until [`Net::flush`].
     pub(crate) fn apply(&mut self, now: Time, mut op: RawOp) {
         if let (Some(sealer), RawOp::Datagram { to, bytes, .. }) = (&mut self.sealer, &mut op) {
             *bytes = sealer.seal(now, !matches!(to, DatagramDest::To(_)), std::mem::take(bytes));
@@ -604,7 +604,10 @@ impl Net {
             (DatagramDest::Discovery, _, None) | (_, Datagrams::None, _) => {
                 self.counters.datagrams_dropped += 1
             }
-            (_, Datagrams::Udp(udp), _) => udp.queue(to, bytes, &mut self.counters),
+            (_, Datagrams::Udp(udp), _) => {
+                udp.queue(to, bytes, &mut self.counters);
+                udp.flush_early(self.poll.registry(), &mut self.counters);
+            }
             (_, Datagrams::Simulated(port), _) => port.send(to, &bytes),
             (_, Datagrams::Hub(port), _) => port.send(to, &bytes, &mut self.counters),
         }

@@ -32,6 +32,9 @@ const RECEIVES_PER_TURN: usize = 4;
 const FEW_SLOTS: usize = 4;
 /// Maximum size of the send queue, in bytes.
 const QUEUE_LIMIT: usize = 16_000_000;
+/// The queued bytes from which a turn sends without waiting for its end. They are then still in the
+/// CPU's cache, and the receivers can work while the rest is encrypted.
+const EARLY_FLUSH: usize = 256_000;
 /// Number of ephemeral ports to try in search of one whose FD_SOCK2 port is also free.
 const EPHEMERAL_TRIES: u32 = 32;
 /// Highest usable transport port. FD_SOCK2 and similar protocols need ports above it.
@@ -258,6 +261,13 @@ impl Udp {
                 self.queue.push((to, bytes));
             }
             Some(_) | None => counters.datagrams_dropped += 1,
+        }
+    }
+
+    /// Like [`Udp::flush`], if much is queued and the kernel has room for it.
+    pub(crate) fn flush_early(&mut self, registry: &Registry, counters: &mut NetCounters) {
+        if self.queued >= EARLY_FLUSH && self.send_buffer != SendBufferState::Congested {
+            self.flush(registry, counters);
         }
     }
 

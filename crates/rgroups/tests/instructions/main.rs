@@ -115,6 +115,7 @@ fn start() -> RunStart {
         first: 1_000_000,
         wrapped: false,
         dest: None,
+        fragment: None,
     }
 }
 

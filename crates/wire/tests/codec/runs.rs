@@ -5,14 +5,14 @@ use bytes::{Bytes, BytesMut};
 use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
 use rgroups_wire::{
     Address, Body, Context, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RunDest,
-    RunStart, Uuid, Version, Wrapped, fuzzing, seqno_header,
+    RunFragment, RunStart, Uuid, Version, Wrapped, fuzzing, seqno_header,
 };
 
 const FROM: Uuid = Uuid::new(7 << 32, 7);
 const DEMO: Bytes = Bytes::from_static(b"demo");
 
 fn start(prot: ProtId, first: i64) -> RunStart {
-    RunStart { src: FROM, cluster: DEMO, prot, first, wrapped: false, dest: None }
+    RunStart { src: FROM, cluster: DEMO, prot, first, wrapped: false, dest: None, fragment: None }
 }
 
 fn payloads(n: usize) -> Vec<Bytes> {
@@ -94,6 +94,50 @@ fn unicast_runs_and_runs_of_one_match_the_general_codec() {
             {
                 let mut changed = bytes.to_vec();
                 changed[at] ^= bit;
+                fuzzing::frame(&changed);
+            }
+        }
+    }
+}
+
+#[test]
+fn fragments_match_the_general_codec() {
+    let dest = RunDest { member: Uuid::new(7, 8), conn_id: 0x1234 };
+    let payload = Bytes::from_static(b"part");
+    for (id, index, total) in [(1, 1, 2), (256, 12, 13), (u32::MAX, 254, 255)] {
+        let fragment = RunFragment { id, index, total };
+        let message = Message::unicast(dest.member, Body::bytes(payload.clone()))
+            .with_flags(Flags::NO_FC)
+            .with_header(ProtId::FRAG2, Header::Frag(fragment.header()))
+            .with_header(ProtId::UNICAST3, seqno_header(Some(dest), 250))
+            .with_header(ProtId::TP, Header::Tp(TpHeader { cluster: Some(DEMO), rtt: Rtt::None }));
+        let message = Message { src: Some(FROM.into()), ..message };
+        let encode = |body| Frame { version: Version::CURRENT, multicast: false, body }.to_bytes();
+        let bytes = encode(FrameBody::Single(message.clone()));
+        let as_list = encode(FrameBody::List {
+            dest: message.dest.clone(),
+            src: message.src.clone(),
+            cluster: Some(DEMO),
+            messages: vec![message],
+        });
+
+        let fragment = Some(fragment);
+        let run = RunStart { dest: Some(dest), fragment, ..start(ProtId::UNICAST3, 250) };
+        let mut written = BytesMut::new();
+        run.encode(Context::default(), std::slice::from_ref(&payload), &mut written);
+        assert_eq!(written, bytes);
+        assert_eq!(run.list_start_len() + run.listed_len(250, &payload), as_list.len());
+        let decoded = RunStart::decode(Context::default(), &bytes);
+        assert_eq!(decoded, Some((run, [payload.clone()].into())));
+        for at in 0..bytes.len() {
+            assert_eq!(
+                RunStart::decode(Context::default(), &bytes.slice(..at)),
+                None,
+                "cut at {at}"
+            );
+            for bit in 0..8 {
+                let mut changed = bytes.to_vec();
+                changed[at] ^= 1 << bit;
                 fuzzing::frame(&changed);
             }
         }

@@ -89,6 +89,7 @@ impl Protocol for FlowControl {
             interests: Interests {
                 down: traffic,
                 up: traffic,
+                fragment_runs: true,
                 events: true,
                 frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: true,
@@ -154,7 +155,8 @@ impl Protocol for FlowControl {
     }
 
     fn run_down(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.charge_run(run, cx)
+        // Such fragments have the flag `NO_FC`.
+        if run.fragment.is_some() { RunFlow::Pass } else { self.charge_run(run, cx) }
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -162,7 +164,9 @@ impl Protocol for FlowControl {
     }
 
     fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        self.count_run(run, cx);
+        if run.fragment.is_none() {
+            self.count_run(run, cx);
+        }
         RunFlow::Pass
     }
 

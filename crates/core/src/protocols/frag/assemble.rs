@@ -21,7 +21,7 @@ use crate::types::message::is_rpc_request;
 use crate::types::route::named_route;
 use crate::wire::header::FragHeader;
 use crate::wire::{Body, Flags};
-use crate::{Consumed, DropReason, Message, Pool, Time, Uuid, VecMap, wire};
+use crate::{Consumed, DropReason, Message, MessageRun, Pool, Time, Uuid, VecMap, wire};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -189,6 +189,33 @@ struct Assembly {
 }
 
 impl Assembler {
+    /// Adds the fragments of `run` that continue a message in order and do not complete it. Returns their
+    /// number. The caller passes the others to [`Assembler::add`].
+    pub(super) fn add_run(&mut self, run: &MessageRun) -> usize {
+        let (Some(first), Some(dest)) = (run.fragment, run.dest) else { return 0 };
+        let header = first.header();
+        let sender = self.senders.get_mut(&run.src);
+        let Some(assembly) = sender.and_then(|s| s.incomplete.get_mut(&header.id)) else {
+            return 0;
+        };
+        let is_same_connection = assembly.route.is_some_and(|route| {
+            matches!(route.position, StreamPosition::Unicast { conn_id, .. } if conn_id == dest.conn_id)
+        });
+        let is_next = (assembly.next, assembly.total) == (header.frag, header.total);
+        if !is_next
+            || !is_same_connection
+            || assembly.class != (false, false)
+            || !assembly.out_of_order.is_empty()
+        {
+            return 0;
+        }
+        assembly.precedes_merge = self.merge_imminent;
+        assembly.reserve(run.cost(0) as usize, run.longest());
+        let count = run.len().min(usize::from(first.total - 1 - first.index));
+        run.payloads[..count].iter().for_each(|part| assembly.append(part));
+        count
+    }
+
     /// Adds a fragment, and returns the message that it completes, if any. `original` is the
     /// unfragmented message if this member sent it. `decode` reads a message that was fragmented in
     /// its encoded form. The caller frees a dropped fragment's credit.
@@ -556,17 +583,22 @@ impl Assembly {
         }
     }
 
-    /// Appends the next fragment. The buffer grows by doubling, which for large buffers remaps
-    /// pages without copying, but never beyond the announced number of fragments of this size.
+    /// Appends the next fragment.
     fn append(&mut self, part: &Bytes) {
-        let (len, needed) = (self.assembled.len(), self.assembled.len() + part.len());
+        self.reserve(part.len(), part.len());
+        self.assembled.extend_from_slice(part);
+        self.next += 1;
+    }
+
+    /// Makes room for `additional` bytes. The buffer grows by doubling, which for large buffers remaps
+    /// pages without copying, but never beyond the announced number of fragments of this size.
+    fn reserve(&mut self, additional: usize, fragment_size: usize) {
+        let (len, needed) = (self.assembled.len(), self.assembled.len() + additional);
         if needed > self.assembled.capacity() {
-            let announced = (self.total as usize).saturating_mul(part.len()).max(needed);
+            let announced = (self.total as usize).saturating_mul(fragment_size).max(needed);
             let want = needed.max(2 * len).min(announced);
             self.assembled.reserve_exact(want - len);
         }
-        self.assembled.extend_from_slice(part);
-        self.next += 1;
     }
 
     /// Returns the reassembled message, or `None` if it cannot be decoded. `f` is the header of any

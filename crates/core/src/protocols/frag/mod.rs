@@ -10,6 +10,9 @@
 //! fragments behind it is withheld. A receiver therefore holds at most one large message plus
 //! `max_credits` per sender and class (multicast or unicast, regular or out-of-band).
 //!
+//! The fragments of a control unicast travel as a [`MessageRun`], except for the first one at both
+//! ends and the last one at the receiver. That is the path of all direct messages on Ethernet.
+//!
 //! If SEQUENCER is above this layer, its messages (envelopes) are fragmented. An envelope counts as
 //! sent only with its last fragment, so a view change can still withdraw it before that. A
 //! cancellation then makes the receivers discard its first fragments.
@@ -103,6 +106,21 @@ impl Frag2 {
         self.frag_size.min(fitting.max(MIN_PATH_FRAGMENT))
     }
 
+    /// Sends the fragments of `whole` with the message id `id` as a run, if it allows that. Returns
+    /// whether it did.
+    fn send_as_run(&mut self, whole: &Message, id: i64, size: usize, cx: &mut Cx<'_>) -> bool {
+        // The encoder of runs knows only the default protocol ids.
+        let has_run_format = self.variant == Variant::Frag2 && cx.inner.wire_ids.0.is_empty();
+        if !has_run_format || whole.token.is_some() {
+            return false;
+        }
+        let Some((first, run)) = split::as_run(whole, id, size, cx.local()) else { return false };
+        self.fragments_sent += 1 + run.len() as u64;
+        cx.send_down(Message { serial: whole.serial, ..first.into() });
+        cx.run_down(MessageRun { serial: whole.serial, ..run });
+        true
+    }
+
     /// Returns the credit that reassembly has freed.
     fn return_credit(&mut self, cx: &mut Cx<'_>) {
         self.assembler.freed.drain(..).for_each(|credit| cx.mark_consumed(credit));
@@ -172,6 +190,7 @@ impl Protocol for Frag2 {
         Spec {
             interests: Interests {
                 down: Traffic::Both,
+                fragment_runs: true,
                 events: true,
                 consumed: true,
                 end_turn: true,
@@ -210,6 +229,9 @@ impl Protocol for Frag2 {
         let id = self.next_id;
         self.next_id = self.variant.id_after(id);
         whole.src.get_or_insert(cx.local().into());
+        if self.send_as_run(&whole, id, frag_size, cx) {
+            return Flow::Stop;
+        }
         let to_self = whole.dest.as_ref().and_then(wire::Address::uuid) == Some(cx.local());
         let to_all = whole.is_multicast() && !whole.hints.contains(Hints::DONT_LOOPBACK);
         let token = whole.token.take();
@@ -268,6 +290,17 @@ impl Protocol for Frag2 {
         if batch.may_have(self.variant.id()) {
             self.reassemble(batch, cx);
         }
+    }
+
+    /// Stores the fragments that continue a message, and leaves the others to [`Frag2::up`].
+    fn run_up(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.assembler.merge_imminent =
+            cx.ask_below(|reply| Query::MergeImminent(cx.now, reply)).unwrap_or(false);
+        let stored = self.assembler.add_run(run);
+        self.fragments_received += stored as u64;
+        run.payloads.drain(..stored);
+        run.skip_numbers(stored);
+        if run.is_empty() { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

@@ -3,8 +3,9 @@
 
 use super::config::Variant;
 use crate::wire::header::{Frag3Header, FragHeader};
-use crate::wire::{Body, Encode, Header, Headers, Hints, Message};
-use crate::wire::{Flags, ProtId};
+use crate::wire::{Address, Body, Encode, Header, Headers, Hints, Message};
+use crate::wire::{Flags, ProtId, RunFragment};
+use crate::{MessageRun, Uuid};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -62,6 +63,34 @@ pub(super) fn fragments(variant: Variant, msg: Message, id: i64, size: usize) ->
         out.push(Message { dest, src, flags, hints, headers, body });
     }
     out
+}
+
+/// Like [`fragments`] for FRAG2, but returns the fragments after the first as a run. Returns `None` unless
+/// `msg` is a control unicast to another member, such as a frame of ROUTES.
+///
+/// No layer holds back or refuses those, so their fragments need no individual treatment.
+pub(super) fn as_run(
+    msg: &Message,
+    id: i64,
+    size: usize,
+    local: Uuid,
+) -> Option<(Message, MessageRun)> {
+    let (Some(Address::Uuid(to)), Body::Bytes(Some(payload))) = (&msg.dest, &msg.body) else {
+        return None;
+    };
+    let is_control = msg.flags == RunFragment::FLAGS && msg.hints == Hints::CONTROL;
+    let is_own = msg.src == Some(local.into()) && msg.headers.get(ProtId::SEQUENCER).is_none();
+    if !is_control || !is_own || *to == local || payload.len() <= size {
+        return None;
+    }
+    let total = u8::try_from(payload.len().div_ceil(size)).ok()?;
+    let second = RunFragment { id: u32::try_from(id).ok()?, index: 1, total };
+
+    let header = Header::Frag(FragHeader { frag: 0, ..second.header() });
+    let first = Message { body: Body::bytes(payload.slice(..size)), ..msg.clone() };
+    let rest = payload[size..].chunks(size).map(|part| payload.slice_ref(part)).collect();
+    let run = MessageRun { fragment: Some(second), ..MessageRun::sent_to(local, Some(*to), rest) };
+    Some((first.with_header(ProtId::FRAG2, header), run))
 }
 
 /// Returns the message that cancels a partly sent message: its `first` fragment without payload.

@@ -40,6 +40,37 @@ fn fragments(m: wire::Message, size: usize) -> Vec<wire::Message> {
     split::fragments(Variant::Frag2, m, 7, size)
 }
 
+/// Returns a control unicast from member 1 to member 2.
+fn control_unicast(length: usize) -> wire::Message {
+    let m = wire::Message::unicast(id(2), Body::bytes(pattern(length))).into_control();
+    wire::Message { src: Some(id(1).into()), ..m.with_header(ProtId::RSVP, Header::Heartbeat) }
+}
+
+#[test]
+fn run_has_the_same_fragments_as_individual_messages() {
+    for length in [101, 200, 201, 25_500] {
+        let whole = control_unicast(length);
+        let (first, run) = split::as_run(&whole, 7, 100, id(1)).expect("a run");
+        let rest = run.into_messages().map(|m| wire::Message { src: whole.src.clone(), ..m.wire });
+        let all: Vec<_> = core::iter::once(first).chain(rest).collect();
+        assert_eq!(all, fragments(whole, 100));
+    }
+}
+
+#[test]
+fn only_control_unicasts_with_few_fragments_form_a_run() {
+    let control = control_unicast(250);
+    for (case, m) in [
+        ("256 fragments", control_unicast(25_501)),
+        ("out of band", control.clone().with_flags(Flags::OOB)),
+        ("of the application", wire::Message { hints: Hints::default(), ..control.clone() }),
+        ("multicast", wire::Message { dest: None, ..control.clone() }),
+        ("to its sender", wire::Message { dest: Some(id(1).into()), ..control.clone() }),
+    ] {
+        assert!(split::as_run(&m, 7, 100, id(1)).is_none(), "{case}");
+    }
+}
+
 #[test]
 fn every_variant_restores_bytes_and_objects_in_any_order() {
     let frag_size = ByteSize(100);

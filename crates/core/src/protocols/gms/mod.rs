@@ -394,6 +394,7 @@ impl Protocol for Gms {
         Spec {
             interests: Interests {
                 up: Traffic::Both,
+                fragment_runs: true,
                 events: true,
                 end_turn: true,
                 ..Interests::default()

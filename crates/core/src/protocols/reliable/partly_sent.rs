@@ -82,6 +82,11 @@ impl PartlySentMessages {
         None
     }
 
+    /// Records that the last fragment of this member's message `id` is about to get a sequence number.
+    pub(super) fn finish(&mut self, id: i64, cx: &Cx<'_>) {
+        self.messages.remove(&(cx.local(), id));
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }

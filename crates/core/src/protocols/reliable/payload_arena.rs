@@ -59,7 +59,9 @@ impl PayloadArena {
     ) -> StoredMessage {
         let mut stored = shared_fields.store_copy(seqno, m);
         match &mut stored {
-            StoredMessage::Plain { payload, .. } => self.copy_out(payload),
+            StoredMessage::Plain { payload, .. } | StoredMessage::Fragment { payload, .. } => {
+                self.copy_out(payload)
+            }
             StoredMessage::Encoded { .. } => {}
             StoredMessage::Full(m) => self.detach(m),
         }

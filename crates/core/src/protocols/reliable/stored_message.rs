@@ -7,11 +7,11 @@
 //!
 //! [window]: crate::protocols::reliable::window
 
-use crate::types::message_run::message_of;
+use crate::types::message_run::{fragment_of, message_of};
 use crate::wire;
 use crate::wire::header::{NakAckHeader, UnicastHeader};
 use crate::wire::{
-    Address, Body, Decode, Encode, Flags, Header, Hints, ProtId, RunDest, seqno_header,
+    Address, Body, Decode, Encode, Flags, Header, Hints, ProtId, RunDest, RunFragment, seqno_header,
 };
 use alloc::boxed::Box;
 use bytes::{Bytes, BytesMut};
@@ -30,6 +30,9 @@ pub(super) enum StoredMessage {
     /// multicast that SEQUENCER has wrapped, and the SEQUENCER header is rebuilt from the payload
     /// too.
     Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
+    /// A message from a run of fragments that matches the window's [`SharedFields`]. A
+    /// [`RunFragment`] has padding, which would enlarge all entries.
+    Fragment { id: u32, index: u8, total: u8, payload: Bytes },
     /// A small RPC, synchronous send or acknowledgement in its wire format, with a payload of
     /// `length` bytes. That is a third of the size of `Full`, and needs no allocation of its own.
     Encoded { flags: Flags, hints: Hints, length: u16, bytes: Bytes },
@@ -44,6 +47,11 @@ impl StoredMessage {
         StoredMessage::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
     }
 
+    /// Like [`StoredMessage::without_flags`], for a run of fragments.
+    pub(super) fn fragment(payload: Bytes, RunFragment { id, index, total }: RunFragment) -> Self {
+        StoredMessage::Fragment { id, index, total, payload }
+    }
+
     /// Creates an entry for a message that does not match the window's shared fields.
     pub(super) fn full(stream: &Stream, seqno: i64, m: wire::Message) -> Self {
         StoredMessage::Full(Box::new(stream.complete(seqno, m)))
@@ -52,7 +60,9 @@ impl StoredMessage {
     /// Returns the payload size in bytes, as flow control counts it.
     pub(super) fn length(&self) -> usize {
         match self {
-            StoredMessage::Plain { payload, .. } => payload.len(),
+            StoredMessage::Plain { payload, .. } | StoredMessage::Fragment { payload, .. } => {
+                payload.len()
+            }
             StoredMessage::Encoded { length, .. } => usize::from(*length),
             StoredMessage::Full(m) => m.length(),
         }
@@ -62,6 +72,7 @@ impl StoredMessage {
     pub(super) fn flags(&self) -> Flags {
         match self {
             StoredMessage::Plain { flags, .. } | StoredMessage::Encoded { flags, .. } => *flags,
+            StoredMessage::Fragment { .. } => RunFragment::FLAGS,
             StoredMessage::Full(m) => m.flags,
         }
     }
@@ -177,7 +188,10 @@ impl SharedFields {
             }
             (StoredMessage::Plain { flags, hints, wrapped, payload }, Some(common)) => common
                 .complete(seqno, wire::Message { flags, hints, ..message_of(payload, wrapped) }),
-            (StoredMessage::Plain { .. }, None) => {
+            (StoredMessage::Fragment { id, index, total, payload }, Some(common)) => {
+                common.complete(seqno, fragment_of(payload, RunFragment { id, index, total }))
+            }
+            (StoredMessage::Plain { .. } | StoredMessage::Fragment { .. }, None) => {
                 unreachable!("a plain entry is stored only after the shared fields are set")
             }
         }
@@ -187,9 +201,9 @@ impl SharedFields {
     pub(super) fn copy(&self, seqno: i64, stored: &StoredMessage) -> wire::Message {
         match stored {
             StoredMessage::Full(m) => wire::Message::clone(m),
-            StoredMessage::Plain { .. } | StoredMessage::Encoded { .. } => {
-                self.restore(seqno, stored.clone())
-            }
+            StoredMessage::Plain { .. }
+            | StoredMessage::Fragment { .. }
+            | StoredMessage::Encoded { .. } => self.restore(seqno, stored.clone()),
         }
     }
 

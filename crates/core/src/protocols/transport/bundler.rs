@@ -174,7 +174,8 @@ impl Bundler {
     }
 
     /// Adds the messages of `run` to the frames addressed to `target`, and starts a new frame
-    /// wherever [`Bundler::add`] would. Returns the frames that became full and were closed.
+    /// wherever [`Bundler::add`] would. Returns the frames that became full and were closed. Each
+    /// message of a run of fragments starts a new frame.
     ///
     /// A reliable layer must already have assigned seqnos to the run. Otherwise nothing
     /// is added.
@@ -188,7 +189,9 @@ impl Bundler {
             return Vec::new();
         };
         let wrapped = run.order == Order::Wrapped;
-        let start = RunStart { src, cluster: cluster.clone(), prot, first, wrapped, dest };
+        let fragment = run.fragment;
+        let start =
+            RunStart { src, cluster: cluster.clone(), prot, first, wrapped, dest, fragment };
         let (mut closed, mut index) = (Vec::new(), self.find(target));
         let open_frame = |start: RunStart, payloads, len| OpenFrame {
             dest: dest.map(|dest| dest.member.into()),
@@ -199,6 +202,24 @@ impl Bundler {
         if let (Err(_), [payload]) = (index, &run.payloads[..]) {
             let len = start.listed_len(first, payload);
             self.replace(index, target, open_frame(start, run.payloads, len));
+            return closed;
+        }
+        if let Some(first_fragment) = fragment {
+            closed.reserve(run.payloads.len());
+            for (offset, payload) in run.payloads.into_iter().enumerate() {
+                let start = RunStart {
+                    first: first.wrapping_add(offset as i64),
+                    fragment: Some(first_fragment.after(offset)),
+                    ..start.clone()
+                };
+                let len = start.listed_len(start.first, &payload);
+                closed.extend(self.replace(
+                    index,
+                    target,
+                    open_frame(start, [payload].into(), len),
+                ));
+                index = Ok(index.unwrap_or_else(|i| i));
+            }
             return closed;
         }
         let mut seqno = first;
@@ -283,6 +304,7 @@ impl OpenFrame {
             Content::Run(open_run, payloads)
                 if (open_run.prot, open_run.wrapped, open_run.dest)
                     == (start.prot, start.wrapped, start.dest)
+                    && open_run.fragment.is_none()
                     && seqno.wrapping_sub(open_run.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);

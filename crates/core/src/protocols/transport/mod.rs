@@ -268,6 +268,7 @@ impl Protocol for Transport {
             id: Some(ProtId::TP),
             interests: Interests {
                 down: Traffic::Both,
+                fragment_runs: true,
                 events: true,
                 end_turn: true,
                 ..Interests::default()

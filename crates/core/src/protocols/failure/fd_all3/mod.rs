@@ -370,6 +370,7 @@ impl Protocol for FdAll3 {
             interests: Interests {
                 down: Traffic::Both,
                 up: Traffic::Both,
+                fragment_runs: true,
                 events: true,
                 deferrable_timers: true,
                 ..Interests::default()

@@ -239,6 +239,8 @@ impl Protocol for ReliableUnicast {
                 // too.
                 up: if self.backpressure.is_some() { Traffic::Unicast } else { Traffic::None },
                 up_with: Some(ProtId::UNICAST3),
+                // UNICAST4 treats control messages differently from those of other runs.
+                fragment_runs: self.backpressure.is_none(),
                 events: true,
                 frequent_events: FrequentEvents::CALLS_PENDING,
                 consumed: self.backpressure.is_some(),

@@ -27,6 +27,11 @@ use alloc::vec::Vec;
 /// after one and a half rounds.
 const PROBES: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
+/// After this many probes that have found no loss, a connection skips one more entry of [`PROBES`],
+/// up to the last. Otherwise every message of a slow stream would cost a probe and its response.
+const NEEDLESS_PROBES_PER_SKIP: usize = 4;
+/// The time after a loss for which a connection skips no probe.
+const LOSS_MEMORY: Duration = Duration::from_secs(60);
 /// The number of connections to non-members above which idle ones are removed early.
 const MAX_IDLE_CONNECTIONS: usize = 128;
 
@@ -52,6 +57,12 @@ pub(super) struct SendConnection {
     /// The remaining entries of [`PROBES`]. A probe requests an acknowledgement without
     /// retransmitting a message.
     probes: &'static [Duration],
+    /// Whether no acknowledgement has arrived since the last of those probes.
+    is_probing: bool,
+    /// The probes that were answered while no loss was remembered.
+    needless_probes: usize,
+    /// Until this time, the last loss is remembered.
+    lossy_until: Time,
     /// If this member is leaving, the sequence number that the peer must acknowledge first.
     awaited: Option<i64>,
 }
@@ -79,8 +90,15 @@ impl SendConnection {
 
     /// Restarts the tail loss probes.
     fn schedule_probes(&mut self, cx: &mut Cx<'_>) {
-        self.probes = &PROBES;
-        cx.arm_by(PROBE, cx.now + PROBES[0]);
+        let skipped = (self.needless_probes / NEEDLESS_PROBES_PER_SKIP).min(PROBES.len() - 1);
+        self.probes = &PROBES[skipped..];
+        cx.arm_by(PROBE, cx.now + PROBES[skipped]);
+    }
+
+    /// Records that the peer has requested a retransmission.
+    fn note_loss(&mut self, now: Time) {
+        self.needless_probes = 0;
+        self.lossy_until = now + LOSS_MEMORY;
     }
 
     fn new(conn_id: i16, now: Time) -> Self {
@@ -210,6 +228,10 @@ impl ReliableUnicast {
         dest.conn_id = conn.conn_id;
         let to = dest.member;
         conn.note_send(cx.now);
+        if let Some(fragment) = run.fragment {
+            // An outgoing run ends with the last fragment.
+            conn.partly_sent.finish(fragment.id.into(), cx);
+        }
         let first = conn.window.append_run(self.settings.id, run);
         run.numbers = Some((self.settings.id, first));
         if capabilities::is_rgroups(to) {
@@ -239,6 +261,9 @@ impl ReliableUnicast {
         let Some(conn) = conn.and_then(|c| c.accept_timestamp(timestamp)) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
+        if core::mem::take(&mut conn.is_probing) && cx.now >= conn.lossy_until {
+            conn.needless_probes = conn.needless_probes.saturating_add(1);
+        }
         if conn.window.acknowledge(seqno) {
             conn.oldest_unacked_since = cx.now;
             for id in conn.syncs.take_acknowledged(seqno) {
@@ -275,10 +300,11 @@ impl ReliableUnicast {
         let Some(list) = list else {
             return cx.drop_from_peer(DropReason::Malformed, Some(peer));
         };
-        let Some(conn) = self.sends.get(&peer) else {
+        let Some(conn) = self.sends.get_mut(&peer) else {
             self.close_abandoned(peer, cx);
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
+        conn.note_loss(cx.now);
         if self.budget.is_duplicate(peer, cx.local(), list, cx.now) {
             cx.mark(Mark::DuplicateRetransmissionRequest);
             return cx.drop_from_peer(DropReason::Duplicate, Some(peer));
@@ -354,6 +380,7 @@ impl ReliableUnicast {
                     conn.probes.partition_point(|after| conn.used_at + *after <= answered_at);
                 conn.probes = &conn.probes[over..];
                 if cx.is_member(*peer) {
+                    conn.is_probing = true;
                     conn.probe(*peer, cx);
                 }
             }

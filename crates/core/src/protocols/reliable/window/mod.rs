@@ -17,7 +17,7 @@ use super::payload_arena::PayloadArena;
 use super::slots::{Slot, Slots};
 use super::stored_message::{SharedFields, StoredMessage, Stream};
 use crate::stack::query::{WindowGauge, WindowKind};
-use crate::types::message_run::{MessageRun, Order, message_of};
+use crate::types::message_run::{MessageRun, Order, fragment_of, message_of};
 use crate::wire::{Flags, ProtId, SeqnoPair};
 use crate::{DropReason, Message, Time, Uuid, wire};
 use alloc::vec::Vec;
@@ -225,15 +225,18 @@ impl Window {
         let first = self.received.wrapping_add(1);
         let stream = Stream { src: None, dest: run.dest, id };
         let plain = self.shared_fields.matches_or_init(&stream);
-        for payload in &run.payloads {
+        for (index, payload) in run.payloads.iter().cloned().enumerate() {
             self.received = self.received.wrapping_add(1);
-            let stored = match plain {
-                true => StoredMessage::without_flags(payload.clone(), wrapped),
-                false => StoredMessage::full(
-                    &stream,
-                    self.received,
-                    message_of(payload.clone(), wrapped),
-                ),
+            let fragment = run.fragment.map(|first| first.after(index));
+            let stored = match (fragment, plain) {
+                (None, true) => StoredMessage::without_flags(payload, wrapped),
+                (Some(fragment), true) => StoredMessage::fragment(payload, fragment),
+                (None, false) => {
+                    StoredMessage::full(&stream, self.received, message_of(payload, wrapped))
+                }
+                (Some(fragment), false) => {
+                    StoredMessage::full(&stream, self.received, fragment_of(payload, fragment))
+                }
             };
             self.hold(self.received, stored);
         }

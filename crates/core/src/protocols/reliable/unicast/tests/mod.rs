@@ -10,6 +10,7 @@ mod capacity;
 mod connections;
 mod loss;
 mod order;
+mod probes;
 
 const MS: Duration = Duration::from_millis(1);
 /// The default `xmit_interval`.
