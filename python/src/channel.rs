@@ -86,6 +86,11 @@ impl Channel {
         Ok(self.channel.get()?.name_of(member.0))
     }
 
+    fn store_id(&self) -> PyResult<Option<String>> {
+        let status = self.channel.get()?.store_status();
+        Ok(status.and_then(|status| status.id).map(|id| id.to_string()))
+    }
+
     fn view(&self) -> PyResult<(u64, Vec<MemberFields>, bool)> {
         let channel = self.channel.get()?;
         Ok(view_fields(channel, &channel.view()))
@@ -112,7 +117,7 @@ impl Channel {
 
     fn topic(&self, name: &str, echo: bool) -> PyResult<Topic> {
         check_topic_name(name)?;
-        Ok(Topic::new(self.channel.get()?.topic(name).echo(echo)))
+        Ok(Topic::new(self.channel.get()?.topic(name).with_echo(echo)))
     }
 
     fn subscribe(
@@ -203,7 +208,7 @@ impl Channel {
 
     fn counter(&self, name: &str, initial: i64, timeout: f64) -> PyResult<Counter> {
         let counter = self.channel.get()?.counter(name).initially(initial);
-        Ok(Counter::new(counter.timeout(duration("timeout", timeout)?)))
+        Ok(Counter::new(counter.with_timeout(duration("timeout", timeout)?)))
     }
 
     fn map(&self, name: &str, timeout: f64) -> PyResult<Map> {

@@ -121,9 +121,9 @@ pub use channel::{
 };
 pub use config::{Config, ConfigLoader};
 pub use coop::block_on;
+pub use driver::app_tasks::task_id::{separate_task, with_task_id};
 pub use driver::delivery::Receipt;
 pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
-pub use driver::task_id::{separate_task, with_task_id};
 pub use driver::{Event, Step};
 pub use process::after_fork;
 pub use rgroups_core::Endpoint;
@@ -169,6 +169,8 @@ pub use net::bind::{
 #[cfg(feature = "unstable")]
 pub use net::sockopt::{report_refusal_immediately, set_dont_fragment};
 #[cfg(feature = "unstable")]
+pub use process::{PerProcess, fork_generation};
+#[cfg(feature = "unstable")]
 pub use rgroups_core::plan::Tier;
 #[cfg_attr(feature = "unstable", visibility::make(pub))]
 pub(crate) use types::codes;
@@ -190,6 +192,10 @@ pub use types::stats::{ForeignTraffic, Stability, Suspicion, Window};
 mod guide {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
+    #[doc = include_str!("../../../docs/README.md")]
+    struct Introduction;
+    #[doc = include_str!("../../../docs/guide/from-redis-nats-etcd.md")]
+    struct FromRedisNatsEtcd;
     #[doc = include_str!("../../../docs/guide/tutorial.md")]
     struct Tutorial;
     #[doc = include_str!("../../../docs/guide/sharing-work.md")]
@@ -208,12 +214,16 @@ mod guide {
     struct Discovery;
     #[doc = include_str!("../../../docs/guide/drivers.md")]
     struct Drivers;
+    #[doc = include_str!("../../../docs/guide/extending.md")]
+    struct Extending;
     #[doc = include_str!("../../../docs/guide/flow-control.md")]
     struct FlowControl;
     #[doc = include_str!("../../../docs/guide/java.md")]
     struct Java;
     #[doc = include_str!("../../../docs/guide/membership.md")]
     struct Membership;
+    #[doc = include_str!("../../../docs/guide/networks.md")]
+    struct Networks;
     #[doc = include_str!("../../../docs/guide/operations.md")]
     struct Operations;
     #[doc = include_str!("../../../docs/guide/partitions.md")]

@@ -140,10 +140,6 @@ impl Config {
         Ok(())
     }
 
-    pub(crate) fn shares_directory(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| replica.is_shared)
-    }
-
     /// Returns the interval of the leader's heartbeats.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.election_timeout / 5
@@ -164,7 +160,7 @@ impl Config {
         self.election_timeout / 2
     }
 
-    /// Returns the time without a datagram after which a peer is *silent*.
+    /// Returns the time without a datagram after which a peer is *silent*, apart from its round trip.
     pub(crate) fn silence(&self) -> Duration {
         self.election_timeout * 2
     }

@@ -87,12 +87,12 @@ fn serve(builder: ChannelBuilder) -> ChannelBuilder {
     let report = Arc::clone(&work);
     builder
         .serve(WORK, move |caller: Caller, n: u32| {
-            work.lock().expect("not poisoned").record(caller.from, n);
+            work.lock().expect("not poisoned").record(caller.source, n);
             async move { Ok(n ^ 0x5555) }
         })
         .serve(DONE, move |caller: Caller, (): ()| {
             let done = report.lock().expect("not poisoned");
-            let bits = done.by_client.get(&caller.from).cloned().unwrap_or_default();
+            let bits = done.by_client.get(&caller.source).cloned().unwrap_or_default();
             let duplicates = done.duplicates;
             async move { Ok((bits, duplicates)) }
         })
@@ -185,7 +185,7 @@ impl Observations {
     fn compare(&mut self, channel: &Channel, names: &HashMap<Address, String>) {
         let options = CallOptions::default().with_timeout(TIMEOUT);
         let all = block_on(channel.call_many(Targets::All, DONE, &(), options));
-        let all = all.expect("sent").all_ok().expect("all surviving members respond");
+        let all = all.expect("sent").require_all().expect("all surviving members respond");
         for (member, (bits, duplicates)) in all {
             let name = names.get(&member).map_or("?", String::as_str);
             let lost = self

@@ -34,6 +34,25 @@ async def test_advice_names_python_arguments(cluster: Cluster) -> None:
         await channel.counter("orders", timeout=0.2).get()
 
 
+async def test_store_id_selects_the_store(cluster: Cluster) -> None:
+    voter = await cluster.join(**cluster.voter)
+    await voter.counter("orders", timeout=PATIENCE).increment()
+    assert voter.store_id is not None
+    client = await cluster.join(store_id=voter.store_id)
+    assert await client.counter("orders", timeout=PATIENCE).get() == 1
+
+
+async def test_pinned_replica_founds_no_store(cluster: Cluster) -> None:
+    channel = await cluster.join(**cluster.voter, store_id="6640f1c2a9b3e-5f0c21d7")
+    with pytest.raises(rgroups.StoreTimeoutError):
+        await channel.counter("orders", timeout=1).increment()
+
+
+async def test_invalid_store_id_is_rejected(cluster: Cluster) -> None:
+    with pytest.raises(rgroups.ConfigError, match='store_id is "shop": expected a store id'):
+        await cluster.join(store_id="shop")
+
+
 async def test_counter_operations(cluster: Cluster) -> None:
     counter = (await cluster.join(**cluster.voter)).counter("orders", initial=10, timeout=PATIENCE)
     values = await asyncio.gather(*(counter.increment() for _ in range(100)))
@@ -79,9 +98,9 @@ def test_relative_directory_survives_a_change_of_the_working_directory(cluster: 
 
 async def test_map_operations(cluster: Cluster) -> None:
     stock = (await cluster.join(**cluster.voter)).map("stock", str, int, timeout=PATIENCE)
-    assert await stock.replace("tea", 1) is None
-    assert await stock.put_if_absent("tea", 2) is None
-    assert await stock.put_if_absent("tea", 3) == 2
+    assert await stock.replace("tea", 1) == rgroups.WriteOutcome(is_written=False, before=None)
+    assert await stock.put_if_absent("tea", 2) == rgroups.WriteOutcome(is_written=True, before=None)
+    assert await stock.put_if_absent("tea", 3) == rgroups.WriteOutcome(is_written=False, before=2)
     assert await stock.put("tea", 4) == 2
 
     entry = await stock.get_versioned("tea")
@@ -147,3 +166,11 @@ async def test_update_keeps_fields_that_the_type_lacks(cluster: Cluster) -> None
 async def test_key_type_must_have_one_encoding(cluster: Cluster, key_type: type) -> None:
     with pytest.raises(TypeError, match="expected str, bytes, int or a tuple"):
         (await cluster.join()).map("prices", key_type)
+
+
+async def test_conditional_write_tells_a_stored_none_from_an_absent_key(cluster: Cluster) -> None:
+    claims = (await cluster.join(**cluster.voter)).map("claims", str, timeout=PATIENCE)
+    assert not await claims.replace("job", None)
+    assert await claims.put_if_absent("job", None)
+    assert not await claims.put_if_absent("job", None)
+    assert await claims.replace("job", None)

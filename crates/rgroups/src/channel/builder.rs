@@ -7,14 +7,15 @@ use crate::channel::events::Events;
 use crate::config::Config;
 use crate::coop;
 use crate::diag::Diagnostics;
-use crate::driver::address_check::AddressCheck;
+use crate::driver::command_queue::size_limits::SizeLimits;
 use crate::driver::command_queue::{CommandQueue, DirectWindows, Request, RouteWindows};
 use crate::driver::delivery::{InboxLimits, Routes};
+use crate::driver::diagnostics::address_check::AddressCheck;
+use crate::driver::runners::thread;
 use crate::driver::runtime::{Clock, SimulatedHost, Spawner};
 use crate::driver::shared::{ChannelStatus, LatestStateDigest, Shared};
-use crate::driver::size_limits::SizeLimits;
 use crate::driver::state::{State, StateReader, TransferMode};
-use crate::driver::{Budget, Member, Providers, thread};
+use crate::driver::{Budget, Member, Providers};
 use crate::log::log;
 use crate::net::Protection;
 use crate::net::{Net, NetPlan, SimulatedPort};
@@ -67,7 +68,7 @@ impl Driver {
         let lender = match (self, tasks) {
             #[cfg(unix)]
             (Driver::Tokio, Spawner::Runtime(runtime)) => {
-                crate::driver::task::spawn(&member, runtime)
+                crate::driver::runners::task::spawn(&member, runtime)
             }
             _ => None,
         };
@@ -77,6 +78,12 @@ impl Driver {
 
 /// The settings of a service that must be running before the member joins.
 pub(crate) trait Extension: Any + Debug + Send + Sync {
+    /// Returns a copy with the settings from environment variables, if any apply. It is called only for
+    /// a member that has real sockets.
+    fn with_environment(&self, _cluster: &str) -> Result<Option<Arc<dyn Extension>>, ConnectError> {
+        Ok(None)
+    }
+
     /// Checks the settings, and adds the layers that the service needs.
     fn configure(&self, _config: &mut Config, _cluster: &str) -> Result<(), ConnectError> {
         Ok(())
@@ -281,6 +288,9 @@ impl ChannelBuilder {
     /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB
     /// plus the configured credits or window sizes. Drops are counted in
     /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
+    ///
+    /// The same number of bytes limits each subscription with
+    /// [`Overflow::DropOldest`](crate::topic::Overflow::DropOldest).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
         self
@@ -502,7 +512,16 @@ impl ChannelBuilder {
                 super::settings::use_network_of(plan, &StackPlan::udp());
                 plan.protocols.retain(|protocol| protocol.listener().is_none());
             }
-            None => self.config.apply_environment()?,
+            None => {
+                self.config.apply_environment()?;
+                if self.config.has_sockets() {
+                    for extension in &mut self.extensions {
+                        if let Some(changed) = extension.with_environment(cluster)? {
+                            *extension = changed;
+                        }
+                    }
+                }
+            }
         }
         for extension in &self.extensions {
             extension.configure(&mut self.config, cluster)?;

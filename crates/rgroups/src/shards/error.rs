@@ -72,7 +72,7 @@ pub enum ShardError {
         /// The last reason that is known, such as the error of `load`.
         reason: String,
     },
-    /// The owner lost its lease while the handler was running, and cancelled it.
+    /// The owner cancelled the handler, because it had lost its lease or its shutdown had run out of time.
     #[error("{host} lost shard {index} of {name:?} during the call, and cancelled the handler")]
     OwnershipLost {
         /// The name of the shards.
@@ -85,12 +85,12 @@ pub enum ShardError {
 }
 
 impl<E> KeyCallError<E> {
-    /// Returns whether the handler has run in any attempt, or may have; see [`RpcError::may_have_run`].
+    /// Returns whether the handler has run in any attempt, or may have; see [`RpcError::may_have_applied`].
     #[must_use]
-    pub fn may_have_run(&self) -> bool {
+    pub fn may_have_applied(&self) -> bool {
         match self {
             Self::Handler(_) => true,
-            Self::Rpc(error) => error.may_have_run(),
+            Self::Rpc(error) => error.may_have_applied(),
             Self::Shard(error) => matches!(error, ShardError::OwnershipLost { .. }),
         }
     }
@@ -110,7 +110,15 @@ impl Diagnose for ShardError {
 
 impl fmt::Debug for ShardError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self} [{}]", self.code())?;
+        let variant = match self {
+            Self::Store { .. } => "Store",
+            Self::HostsUnknown { .. } => "HostsUnknown",
+            Self::CountMismatch { .. } => "CountMismatch",
+            Self::NoHost { .. } => "NoHost",
+            Self::Unavailable { .. } => "Unavailable",
+            Self::OwnershipLost { .. } => "OwnershipLost",
+        };
+        write!(f, "{self} [{}]\n  variant: ShardError::{variant}", self.code())?;
         self.hint().map_or(Ok(()), |hint| write!(f, "\n  hint: {hint}"))
     }
 }

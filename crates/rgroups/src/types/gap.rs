@@ -15,8 +15,8 @@ pub enum Gap {
     /// This member was excluded, or has merged with members from which it was separated.
     #[error("messages may be missing: this member was separated from others")]
     Separated,
-    /// A member was removed without a graceful leave, or the others could not agree on its last
-    /// messages. It may still be publishing.
+    /// A member was removed without a graceful leave, it gave up on messages for this subscription when it
+    /// left, or the others could not agree on its last messages. It may still be publishing.
     ///
     /// A member that is still in the view causes this gap if it was silent during a
     /// [subscribe](crate::topic::Topic::subscribe), or if its direct messages were lost in transit.
@@ -61,7 +61,7 @@ pub enum Gap {
     CutOff,
 }
 
-readable_debug!(Gap);
+readable_debug!(Gap: Separated, MemberLost, Overflow, Dropped, MissingFromState, Decode, CutOff);
 
 impl Diagnose for Gap {
     fn code(&self) -> &'static str {
@@ -81,7 +81,8 @@ pub enum Overflow {
     Backpressure,
     /// At most this many unread messages are kept (at least one), and publishers never wait for
     /// them. Older ones are replaced by [`Gap::Overflow`], and count as failed for synchronous
-    /// publishers and flushes.
+    /// publishers and flushes. So are those beyond the newest
+    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes, which is 64 MB by default.
     DropOldest(usize),
     /// The publishers wait for a slow reader, but not for one that is stuck.
     ///

@@ -68,7 +68,7 @@ fn call_all_returns_responses_in_view_order() {
         let group = cluster_with(&config(kind), 3, |_, builder| adder(builder));
         let sums = block_on(group[1].ch.call_all(ADD, &(2, 3))).expect("sent");
         let five: Vec<_> = group.iter().map(|m| (m.ch.address(), 5)).collect();
-        assert_eq!(sums.all_ok(), Ok(five));
+        assert_eq!(sums.require_all(), Ok(five));
     }
 }
 
@@ -130,7 +130,7 @@ fn nested_rpcs_complete_with_one_thread_per_member() {
     let call_back = |caller: Caller, left: u32| async move {
         let Some(left) = left.checked_sub(1) else { return Ok(0) };
         let options = CallOptions::default().with_timeout(caller.remaining());
-        let below = caller.channel().call_with(caller.from, DEEP, &left, options).await;
+        let below = caller.channel().call_with(caller.source, DEEP, &left, options).await;
         below.map(|n| n + 1).map_err(|e| e.to_string())
     };
     let runtimes = [one_thread(), one_thread()];
@@ -308,7 +308,7 @@ fn driver_thread_handlers_run_in_order_and_may_nest() {
                 async { Ok(()) }
             })
             .serve(SUM, |caller, pair| async move {
-                caller.channel().call(caller.from, ADD, &pair).await.map_err(|e| e.to_string())
+                caller.channel().call(caller.source, ADD, &pair).await.map_err(|e| e.to_string())
             })
             .serve_on_driver_thread()
     });

@@ -77,7 +77,7 @@ fn requests_in_flight_during_a_shutdown_have_a_known_outcome() {
             assert_eq!(closed, Ok(()));
             let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
             assert!(errors.len() > 200, "{}", errors.len());
-            assert_eq!(errors.iter().find(|error| error.may_have_run()), None);
+            assert_eq!(errors.iter().find(|error| error.may_have_applied()), None);
         });
     }
 }
@@ -149,7 +149,7 @@ fn shutdown_releases_locks_and_leaderships_without_a_lease_wait() {
 
             let began = net.elapsed();
             assert_eq!(holder.shutdown(secs(10)).await, Ok(()));
-            assert_eq!(guard.is_lost(), Some(LockLoss::Closed));
+            assert_eq!(guard.loss(), Some(LockLoss::Closed));
             assert!(waiting.0.await.is_ok() && waiting.1.await.is_ok());
             let took = net.elapsed() - began;
             assert!(took < LEASE / 5, "member {leaving}: {took:?}");

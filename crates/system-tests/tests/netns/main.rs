@@ -7,10 +7,12 @@
 //! compete for CPU.
 
 mod addresses;
+mod child;
 mod churn;
 mod firewalls;
 mod flood;
 mod group;
+mod growth;
 mod hosts;
 mod kubernetes;
 mod links;
@@ -18,6 +20,7 @@ mod load;
 mod load_generator;
 mod members;
 mod partitions;
+mod saturation;
 mod soak;
 mod transfers;
 
@@ -39,7 +42,7 @@ macro_rules! tests {
 pub(crate) use tests;
 
 fn main() -> ExitCode {
-    load_generator::run_if_requested();
+    child::run_if_requested();
     let mut arguments = Arguments::from_args();
     arguments.test_threads = Some(1);
     let is_requested = arguments.ignored || arguments.include_ignored;
@@ -52,9 +55,11 @@ fn main() -> ExitCode {
         flood::tests(),
         hosts::tests(),
         load::tests(),
+        saturation::tests(),
         kubernetes::tests(),
         churn::tests(),
         soak::tests(),
+        growth::tests(),
     ]
     .concat();
     // The flag selects a trial for `--ignored`, but only a completion can carry a reason.

@@ -9,7 +9,7 @@ use crate::{Time, Uuid};
 use smallvec::SmallVec;
 
 /// The route of the messages whose frame a higher layer has made unreadable. Every member wants it.
-const OPAQUE: RouteHash = 1;
+pub(super) const OPAQUE: RouteHash = 1;
 
 /// The messages of one route to one member, or else to its subscribers. They keep their order.
 pub(super) type Stream = (RouteHash, Option<Uuid>);
@@ -95,14 +95,15 @@ impl Target {
 
     fn of_hash(route: RouteHash, dest: Option<Uuid>) -> Self {
         match dest {
-            Some(member) => {
-                Self::of_call(DirectCall { method: route, role: CallRole::OneWay }, member)
-            }
+            Some(member) => Self::of_call(
+                DirectCall { method: route, role: CallRole::OneWay, deadline: None },
+                member,
+            ),
             None => Self { route, echo: true, ..Self::default() },
         }
     }
 
-    pub(super) fn of_call(DirectCall { method, role }: DirectCall, to: Uuid) -> Self {
+    pub(super) fn of_call(DirectCall { method, role, .. }: DirectCall, to: Uuid) -> Self {
         let route = match role {
             CallRole::Reply { .. } => reply_route(method),
             _ if serves_in_order(to) => IN_ORDER,

@@ -12,8 +12,10 @@ use rgroups_store::{self as store, Acquire, Execute, Hold, LockKind, LockName, O
 
 use super::service::StoreService;
 use super::{CoordinationError, CoordinationErrorKind};
+use crate::Diagnose;
 use crate::coop;
 use crate::driver::runtime::first;
+use crate::types::diagnose::readable_debug;
 use crate::watch::Watch;
 use crate::{Address, Channel};
 
@@ -96,7 +98,7 @@ pub struct LockHolder {
 }
 
 /// The reason why a lock was lost before it was released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockLoss {
     /// The lease was not renewed in time: this member was partitioned, paused or suspended.
@@ -108,6 +110,14 @@ pub enum LockLoss {
     /// The channel is closed.
     #[error("the channel is closed")]
     Closed,
+}
+
+readable_debug!(LockLoss: Expired, Revoked, Closed);
+
+impl Diagnose for LockLoss {
+    fn code(&self) -> &'static str {
+        "RG0915"
+    }
 }
 
 impl LockLoss {
@@ -290,17 +300,22 @@ impl LockGuard {
     /// Returns how long the lock is certain to remain held even if its lease is not renewed again.
     /// It is zero once the lock is lost.
     pub fn valid_for(&self) -> Duration {
-        match self.is_lost() {
+        match self.loss() {
             Some(_) => Duration::ZERO,
             None => self.store.lease().since(self.lock.channel.shared().clock.now()),
         }
+    }
+
+    /// Returns whether the lock has been lost; see [`Self::loss`].
+    pub fn is_lost(&self) -> bool {
+        self.loss().is_some()
     }
 
     /// Returns the reason if the lock has been lost. A lost lock stays lost.
     ///
     /// This checks the lease against the clock, so it is correct even if the channel is frozen or
     /// the process has just resumed from a pause or a suspend of its host.
-    pub fn is_lost(&self) -> Option<LockLoss> {
+    pub fn loss(&self) -> Option<LockLoss> {
         let now = self.lock.channel.shared().clock.now();
         let mut loss = self.loss.borrow();
         if loss.is_none() && self.store.lease() <= now {
@@ -315,7 +330,7 @@ impl LockGuard {
     /// This method is cancel safe.
     pub async fn lost(&self) -> LockLoss {
         loop {
-            if let Some(loss) = self.is_lost() {
+            if let Some(loss) = self.loss() {
                 return loss;
             }
             self.expiring(Duration::ZERO).await;
@@ -345,7 +360,7 @@ impl LockGuard {
     /// Dropping the future cancels the job.
     pub async fn while_held<F: Future>(&self, job: F) -> Result<F::Output, LockLoss> {
         let mut job = pin!(job);
-        let checked = poll_fn(|cx| match self.is_lost() {
+        let checked = poll_fn(|cx| match self.loss() {
             Some(loss) => Poll::Ready(Err(loss)),
             None => coop::yield_within(self.valid_for(), || job.as_mut().poll(cx)).map(Ok),
         });
@@ -362,7 +377,7 @@ impl LockGuard {
     /// Dropping the future still releases the lock.
     pub async fn unlock(self) -> Result<(), CoordinationError> {
         let lock = &self.lock;
-        if let Some(loss) = self.is_lost() {
+        if let Some(loss) = self.loss() {
             coop::consume_budget().await;
             return Err(lock.error("release", CoordinationErrorKind::Lost(loss)));
         }

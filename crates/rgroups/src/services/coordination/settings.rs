@@ -1,19 +1,19 @@
 //! The builder's settings for the store.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rgroups_core::protocols::datagram::DatagramConfig;
-use rgroups_store::{Config, Founders, Medium, ReplicaConfig};
+use rgroups_store::{Config, Founders, LOCKED_FILES, Medium, ReplicaConfig};
 
 use super::service::StoreService;
 use crate::channel::{Extension, Owner, Wait};
 use crate::driver::shared::Shared;
 use crate::{ChannelBuilder, ConnectError, StoreId};
 
-/// The files of a data directory whose locks a forked child would keep alive.
-const LOCKED_FILES: [&str; 3] = ["store.lock", "store.redb", "store.journal"];
+const PIN_VARIABLE: &str = "RGROUPS_STORE_ID";
 
 /// The store settings of a member that uses the store.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,31 @@ struct StoreSettings {
     requires_quorum: bool,
 }
 
+/// Parses the value of `RGROUPS_STORE_ID`. An empty one counts as unset.
+fn parse_pin(value: Option<OsString>) -> Result<Option<StoreId>, String> {
+    let value = value.unwrap_or_default();
+    let text = value.to_string_lossy();
+    if text.trim().is_empty() {
+        return Ok(None);
+    }
+    match text.trim().parse::<StoreId>() {
+        Ok(id) => Ok(Some(id)),
+        Err(error) => Err(format!("{PIN_VARIABLE} is {text:?}: {error}")),
+    }
+}
+
 impl Extension for StoreSettings {
+    fn with_environment(&self, cluster: &str) -> Result<Option<Arc<dyn Extension>>, ConnectError> {
+        if self.config.pin.is_some() {
+            return Ok(None);
+        }
+        let mut settings = self.clone();
+        settings.config.pin = parse_pin(std::env::var_os(PIN_VARIABLE))
+            .map_err(|reason| ConnectError::Store { cluster: cluster.into(), reason })?;
+        let settings: Arc<dyn Extension> = Arc::new(settings);
+        Ok(Some(settings))
+    }
+
     fn configure(&self, config: &mut crate::Config, cluster: &str) -> Result<(), ConnectError> {
         let checked = match self.config.replica {
             Some(_) if !self.has_voters => {
@@ -137,7 +161,8 @@ impl ChannelBuilder {
     /// The directory is one replica, so [`Self::voters`] counts directories and not members. The member
     /// that holds the directory's file lock runs the replica, and the others are
     /// [clients](crate::StoreRole::Client). When that member leaves or its process ends, another one
-    /// takes the replica over within a fifth of the [election timeout](Self::election_timeout).
+    /// gets the lock within a fifth of the [election timeout](Self::election_timeout). It then loads the
+    /// directory like a restarted replica, and operations that need this voter wait for that.
     ///
     /// The directory must be on a local file system. A join fails if its member gets the lock and cannot
     /// use the directory. A member that finds this out at a takeover logs RG0929, and continues as a
@@ -146,8 +171,9 @@ impl ChannelBuilder {
         self.data_dir(path).with_replica(|replica| replica.is_shared = true)
     }
 
-    /// Pins this member to the store `id` and its successors. Default: the member uses the store that
-    /// it finds.
+    /// Pins this member to the store `id` and its successors. Default: the id in the environment
+    /// variable `RGROUPS_STORE_ID`. If that is unset or empty, the member uses the store that it finds.
+    /// In-process and simulated members ignore the variable.
     ///
     /// A pinned replica never founds a store, so a deployment that starts without its data directories
     /// stays unavailable instead of serving an empty store. Its join fails if its directory holds a
@@ -214,8 +240,8 @@ impl ChannelBuilder {
     }
 
     /// Sets the time scale of the store's failure detection. A silent leader is replaced after three to
-    /// four times this. At least 100 ms, and half a round trip. Elections also allow for the measured round
-    /// trip and sync time. Default: 500 ms.
+    /// four times this. At least 100 ms. The store adds the measured round trip to its timeouts, and
+    /// in elections also the sync time. Default: 500 ms.
     ///
     /// A disk has stalled if a sync takes ten times this.
     ///
@@ -228,9 +254,26 @@ impl ChannelBuilder {
     /// while the store is not [available](crate::Availability) to this member. Default: a minority
     /// continues to send.
     ///
-    /// A member notices a partition after about two election timeouts, so this is no substitute for a
-    /// lock. Implies [`Self::store_client`].
+    /// A member notices a partition after about two election timeouts, or six with
+    /// [shared directories](Self::shared_data_dir), so this is no substitute for a lock. Implies
+    /// [`Self::store_client`].
     pub fn require_quorum(self) -> Self {
         self.with_store(|store| store.requires_quorum = true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_pin;
+
+    #[test]
+    fn pin_variable_is_an_id_or_empty() {
+        let id = "6640f1c2a9b3e-5f0c21d7";
+        let pin = parse_pin(Some(format!("{id}\n").into())).unwrap();
+        assert_eq!(pin.unwrap().to_string(), id);
+        assert_eq!(parse_pin(None), Ok(None));
+        assert_eq!(parse_pin(Some("".into())), Ok(None));
+        let error = parse_pin(Some("shop".into())).unwrap_err();
+        assert!(error.starts_with("RGROUPS_STORE_ID is \"shop\": expected a store id"), "{error}");
     }
 }

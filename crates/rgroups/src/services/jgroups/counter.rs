@@ -27,7 +27,7 @@ use std::time::Duration;
 /// let ch = Channel::builder(config).join("tickets").await?;
 /// let tickets = jgroups::Counter::new(&ch, "tickets");
 /// assert_eq!(tickets.increment().await?, 1);
-/// assert_eq!(tickets.add_and_get(10).await?, 11);
+/// assert_eq!(tickets.add(10).await?, 11);
 /// assert_eq!(tickets.compare_and_swap(11, 0).await?, 11);
 /// # ch.close().await?;
 /// # Ok(()) }) }
@@ -86,7 +86,15 @@ pub enum CounterError {
     },
 }
 
-readable_debug!(CounterError);
+readable_debug!(CounterError: NotInStack, Closed, Timeout, Refused, TooMany, NameTooLong);
+
+impl CounterError {
+    /// Returns whether the operation may have taken effect despite the error. If not, it is safe to repeat.
+    #[must_use]
+    pub fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Closed | Self::Timeout { .. })
+    }
+}
 
 impl Diagnose for CounterError {
     fn code(&self) -> &'static str {
@@ -114,7 +122,7 @@ impl Counter {
 
     /// Sets the timeout of each operation. Default: `COUNTER.timeout` (60 s).
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
@@ -135,13 +143,13 @@ impl Counter {
     }
 
     /// Adds `delta`, wrapping on overflow, and returns the new value.
-    pub async fn add_and_get(&self, delta: i64) -> Result<i64, CounterError> {
+    pub async fn add(&self, delta: i64) -> Result<i64, CounterError> {
         self.execute(CounterAction::AddAndGet(delta)).await
     }
 
     /// Adds 1 and returns the new value.
     pub async fn increment(&self) -> Result<i64, CounterError> {
-        self.add_and_get(1).await
+        self.add(1).await
     }
 
     /// Sets the value to `update` if it equals `expected`. Returns the previous value, which equals

@@ -28,11 +28,11 @@ fn sudden_slow_round_trip_keeps_the_leader_and_the_locks() {
             net.set_latency(round_trip / 2, round_trip / 20);
             // The store is idle at first, because replicated writes would hide late heartbeats.
             sleep(secs(12)).await;
-            assert!(guards.iter().all(|guard| guard.is_lost().is_none()), "{round_trip:?}");
+            assert!(guards.iter().all(|guard| guard.loss().is_none()), "{round_trip:?}");
             write(&client, 1, 1).await;
             assert_eq!(read(&b, 1).await, Some(1));
             drop(client.lock("new").try_lock(secs(10)).await.unwrap());
-            assert!(guards.iter().all(|guard| guard.is_lost().is_none()), "{round_trip:?}");
+            assert!(guards.iter().all(|guard| guard.loss().is_none()), "{round_trip:?}");
             assert_eq!(term(&leader).await, first_term);
         });
     }
@@ -44,7 +44,7 @@ fn leader_is_elected_over_slow_links() {
         let [leader, b, _c] = replicas(&net, durable).await;
         net.set_latency(ms(500), ms(50));
         leader.host.crash();
-        b.map("m").timeout(secs(20)).put(1, 1).await.unwrap();
+        b.map("m").with_timeout(secs(20)).put(1, 1).await.unwrap();
     });
 }
 
@@ -53,7 +53,7 @@ fn timeout_holds_while_the_store_does_not_run() {
     simulate(async |net| {
         let [_a, b, _c] = replicas(&net, volatile).await;
         let client = Node::client(&net).await;
-        let map = client.map::<u32, u32>("m").timeout(secs(1));
+        let map = client.map::<u32, u32>("m").with_timeout(secs(1));
         net.set_latency(ms(10), ms(0));
         let began = net.elapsed();
         let (sent, (unsent, locked)) = tokio::join!(map.put(1, 1), async {
@@ -81,7 +81,7 @@ fn leader_is_elected_with_slow_syncs() {
             c.host.delay_syncs(ms(delays[1]));
             leader.host.crash();
             let timeout = ms(delays[0].max(delays[1])) * 20;
-            assert_eq!(b.map("m").timeout(timeout).put(1, 1).await, Ok(None), "{delays:?}");
+            assert_eq!(b.map("m").with_timeout(timeout).put(1, 1).await, Ok(None), "{delays:?}");
         });
     }
 }
@@ -94,7 +94,7 @@ fn store_is_founded_with_slow_syncs() {
             host.delay_syncs(secs(1));
             channels.push(join(durable(host.builder())).await);
         }
-        channels[0].map("m").timeout(secs(30)).put(1, 1).await.unwrap();
+        channels[0].map("m").with_timeout(secs(30)).put(1, 1).await.unwrap();
     });
 }
 
@@ -107,8 +107,56 @@ fn leader_without_acknowledgements_steps_down_once() {
         b.host.crash();
         c.host.pause(secs(8));
         // This entry makes the leader's copy the one that its status describes.
-        assert!(leader.map("m").timeout(secs(7)).put(2, 2).await.is_err());
+        assert!(leader.map("m").with_timeout(secs(7)).put(2, 2).await.is_err());
         assert_eq!(term(&leader).await, first_term + 1);
-        leader.map("m").timeout(secs(5)).put(3, 3).await.unwrap();
+        leader.map("m").with_timeout(secs(5)).put(3, 3).await.unwrap();
+    });
+}
+
+#[test]
+fn store_works_and_fails_over_at_round_trips_of_seconds() {
+    for (seed, round_trip) in (1..).zip([2, 3, 5, 8].map(secs)) {
+        TestNet::run(seed, async |net| {
+            let [leader, b, c] = replicas(&net, durable).await;
+            let client = Node::client(&net).await;
+            let put = async |node: &Node, value: u32, round_trips: u32| {
+                let result = node.map("m").timeout(round_trip * round_trips).put(1, value).await;
+                assert!(result.is_ok(), "write {value} at {round_trip:?}: {result:?}");
+            };
+            put(&client, 0, 1).await;
+            net.set_latency(round_trip / 2, round_trip / 50);
+            // The sudden change looks like a failure, and may cause an election.
+            put(&client, 1, 12).await;
+            sleep(round_trip * 4).await;
+            let first_term = term(&b).await;
+            for value in 2..8 {
+                put(&client, value, 4).await;
+                assert_eq!(status(&client).availability, Availability::Available);
+            }
+            assert_eq!(term(&b).await, first_term);
+            [&leader, &b, &c].into_iter().find(|node| is_leader(node)).unwrap().host.crash();
+            put(&client, 8, 14).await;
+        });
+    }
+}
+
+#[test]
+fn store_serves_members_that_rarely_get_the_cpu() {
+    TestNet::run(1, async |net| {
+        let nodes: [Node; 3] = replicas(&net, volatile).await;
+        let client = Node::client(&net).await;
+        for (period, node) in [1_300, 1_500, 1_700].map(ms).into_iter().zip(&nodes) {
+            let host = node.host.clone();
+            tokio::spawn(async move {
+                loop {
+                    host.pause(period - ms(50));
+                    sleep(period).await;
+                }
+            });
+        }
+        sleep(secs(30)).await;
+        for value in 0..10 {
+            write(&client, 1, value).await;
+        }
     });
 }

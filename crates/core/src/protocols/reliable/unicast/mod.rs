@@ -342,6 +342,9 @@ impl Protocol for ReliableUnicast {
             Query::DeliveredUpTo { of, multicast: false, reply } => {
                 self.receives.get(of).and_then(|c| reply.send(c.window.delivered()))
             }
+            Query::HasAcknowledged(peer, reply) => {
+                reply.send(self.sends.get(peer)?.window.low() != 0)
+            }
             Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }, reply) => {
                 reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }
@@ -350,6 +353,9 @@ impl Protocol for ReliableUnicast {
                 filter.answer(reply, self.backpressure.as_ref()?.queued(filter.dest?))
             }
             Query::Unconfirmed(reply) => reply.send(self.unconfirmed(group)?),
+            Query::UnicastSendWindow(peer, reply) => {
+                reply.send(self.sends.get(peer)?.window.gauge(*peer, WindowKind::UnicastSend))
+            }
             Query::Windows(reply) => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));
