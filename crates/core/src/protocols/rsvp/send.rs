@@ -133,7 +133,7 @@ impl Rsvp {
         {
             self.unordered_syncs.insert(id);
         }
-        self.syncs.insert(id, sync);
+        self.syncs.insert(id, Box::new(sync));
         if let Some(at) = until {
             cx.arm(TimerKey(id), at);
         }
@@ -211,7 +211,7 @@ impl Rsvp {
             }
             return;
         }
-        if let Some(multicast) = self.syncs.get(&copy.id).and_then(PendingSync::multicast) {
+        if let Some(multicast) = self.syncs.get(&copy.id).and_then(|sync| sync.multicast()) {
             self.jgroups.record_multicast(multicast, short_id, cx);
         }
         // A member that joined while a multicast was queued responds too, although it is not
