@@ -13,6 +13,10 @@ use crate::operation::Operation;
 use crate::requests::Requests;
 use crate::{duration, optional_duration, runtime};
 
+/// The number of ports above a seed's that are probed: all of the TCP preset. After a reload, the new
+/// workers of a host have higher ports than the old ones had, and the lowest are unused.
+const PROBED_PORTS: &str = "63";
+
 /// `rgroups.join` documents the fields.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -51,7 +55,7 @@ impl Options {
         let mut config = match &self.config {
             Some(name) => Config::load(name)?,
             None if self.seeds.is_none() && self.discovery.is_none() => Config::default(),
-            None => Config::tcp([]),
+            None => Config::tcp([]).set("TCPPING", "port_range", PROBED_PORTS)?,
         };
         for (name, value) in &self.settings {
             let Some((protocol, attribute)) = name.split_once('.') else {

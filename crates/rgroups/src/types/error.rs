@@ -353,7 +353,7 @@ pub enum SendError {
 readable_debug!(
     SendError:
     Closed, NoQuorum, NotMember, InvalidReceivers, TooLarge, Unacknowledged, Encode, NoRsvp,
-    Dropped, NoService, TooManyRequests, SlowMember, Deadlock
+    Dropped, NoService, TooManyRequests, SlowMember
 );
 
 impl SendError {

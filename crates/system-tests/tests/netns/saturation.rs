@@ -100,7 +100,7 @@ async fn use_store_beside_flood(channel: Channel) -> Outcome {
             let began = Instant::now();
             channel.counter("writes").increment().await.expect("the write succeeds");
             outcome.writes.push(began.elapsed());
-            assert_eq!(guard.is_lost(), None, "{} has lost its lock", channel.name());
+            assert_eq!(guard.loss(), None, "{} has lost its lock", channel.name());
             assert_eq!(leader(), first_leader, "at {}", channel.name());
             sleep(Duration::from_millis(200)).await;
         }

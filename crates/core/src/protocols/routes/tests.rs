@@ -416,7 +416,7 @@ fn sustained_announcements_do_not_grow_with_the_group() {
         let mut copies = 0;
         for ms in 0..10_000 {
             let now = crate::Time::ZERO + Duration::from_millis(ms);
-            interest.subscribe(ms);
+            interest.subscribe(ms, None);
             if interest.next_change().is_some_and(|at| at <= now) {
                 assert!(interest.announce(now, peers).is_some());
                 copies += peers;

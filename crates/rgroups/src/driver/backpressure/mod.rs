@@ -20,7 +20,7 @@ use super::command_queue::{Gate, Verdict, Waiter};
 use super::delivery::Inbox;
 use super::pending::Pending;
 use super::shared::Shared;
-use super::task_id::TaskId;
+use super::app_tasks::task_id::TaskId;
 use crate::Address;
 use crate::log::log;
 use rgroups_core::node::Node;

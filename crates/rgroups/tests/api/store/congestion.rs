@@ -123,7 +123,7 @@ fn writes_that_take_long_to_transmit_keep_the_store_available() {
             let [leader, follower, _other] = voters(&net, &config, megabits).await;
             let guard = follower.lock("l").lock().await.unwrap();
             let mut statuses = follower.store_statuses().unwrap();
-            let map = leader.map::<u32, Bytes>("large").timeout(ms(30_000));
+            let map = leader.map::<u32, Bytes>("large").with_timeout(ms(30_000));
             let writes = async {
                 for key in 0..2 {
                     map.put(key, Bytes::from(vec![1; 900_000])).await.unwrap();
