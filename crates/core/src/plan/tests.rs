@@ -32,6 +32,7 @@ const PLAIN: Spec = Spec {
         down: crate::Traffic::None,
         up: crate::Traffic::None,
         up_with: None,
+        fragment_runs: false,
         events: false,
         consumed: false,
         end_turn: false,
