@@ -53,6 +53,9 @@ fn built_in_files_match_the_presets() {
             // The files keep the failure detection timers of JGroups.
             if protocol == "FD_ALL3" {
                 assert_eq!(value(&loaded, protocol, "timeout"), "40000ms");
+            } else if (protocol, attribute) == ("TCP", "port_range") {
+                // They also keep its 11 ports for a host.
+                assert_eq!(value(&loaded, protocol, attribute), "10");
             } else if attribute != "bind_addr" {
                 let is = value(&loaded, protocol, attribute);
                 assert_eq!(is, expected.value, "{name} {protocol}.{attribute}");
