@@ -251,12 +251,17 @@ fn abandoned_topics_are_incomplete(h: &History, index: &Index) -> Vec<Violation>
 fn watchers_know_the_servers(h: &History) -> Vec<Violation> {
     let Some(at_rest) = h.phase(Phase::AtRest) else { return Vec::new() };
     let mut wanted = BTreeSet::new();
+    // No prefix covers a method, so ROUTES does not follow prefixes. Their subscribers are not compared.
+    let mut with_prefix = BTreeSet::new();
     let mut known = BTreeMap::<(Incarnation, u8), BTreeSet<Uuid>>::new();
     for entry in &h.entries[..at_rest] {
         let (Some(of), EventKind::Topic(event)) = (entry.incarnation, &entry.event) else {
             continue;
         };
         match *event {
+            TopicEvent::SubscribeStarted { topic: TopicEvent::ALL_TOPICS, .. } => {
+                with_prefix.insert(h.id(of));
+            }
             TopicEvent::SubscribeStarted { topic, .. } => drop(wanted.insert((h.id(of), topic))),
             TopicEvent::Unsubscribed { topic } => drop(wanted.remove(&(h.id(of), topic))),
             TopicEvent::ServersListed { topic } => known.entry((of, topic)).or_default().clear(),
@@ -267,14 +272,14 @@ fn watchers_know_the_servers(h: &History) -> Vec<Violation> {
         }
     }
     let mut found = Vec::new();
-    for ((watcher, topic), servers) in known {
+    for ((watcher, topic), mut servers) in known {
         let views = h.views_of(watcher);
         let Some((_, view)) = views.iter().rfind(|(at, _)| *at < at_rest) else { continue };
         if h.departure_of(watcher).is_some_and(|at| at < at_rest) {
             continue;
         }
-        let wants =
-            |m: &Uuid| [topic, TopicEvent::ALL_TOPICS].iter().any(|t| wanted.contains(&(*m, *t)));
+        servers.retain(|m| !with_prefix.contains(m));
+        let wants = |m: &Uuid| wanted.contains(&(*m, topic)) && !with_prefix.contains(m);
         let expected: BTreeSet<Uuid> = view.members.iter().copied().filter(wants).collect();
         if tally::violates(Invariant::WatchedServers, servers == expected, None) {
             let name = h.name(watcher);
