@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// The interval at which the thread checks on a lent member.
 pub(in crate::driver) const TICK: Duration = Duration::from_millis(10);
+/// The interval while the task runs less than one turn per [`TICK`]. Those ticks would then be most
+/// of the member's wakeups.
+const QUIET_TICK: Duration = Duration::from_millis(50);
 /// The number of ticks with work but without a turn of the task that count as a stall.
 const STALL_TICKS: u8 = 2;
 /// The time without a request of the application after which the thread takes the member back.
@@ -74,8 +77,8 @@ pub(in crate::driver) struct Loan {
     last_request: Time,
     /// When a sender last ran a turn, unless the task has run one since.
     last_sender_turn: Option<Time>,
-    /// Whether the task has run a turn since the last tick.
-    has_task_run: bool,
+    /// The number of turns that the task has run since the last tick.
+    task_turns: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +92,13 @@ enum Status {
 
 fn is_heavy(turn: &TurnSummary) -> bool {
     turn.volume > HEAVY_VOLUME
+}
+
+/// Returns the time until the next tick. In the `previous` interval, the task has run `task_turns`, and
+/// the thread may have found work that the task had left.
+fn tick_interval(previous: Duration, task_turns: u32, has_found_work: bool) -> Duration {
+    let is_quiet = TICK.saturating_mul(task_turns) < previous;
+    if is_quiet && !has_found_work { QUIET_TICK } else { TICK }
 }
 
 impl Loan {
@@ -127,7 +137,8 @@ impl Lender {
 
     /// Runs a turn for the task, and returns whether the next one is due immediately.
     pub(in crate::driver) fn task_turn(&self, loan: &mut Loan, sockets: Sockets) -> bool {
-        (loan.has_task_run, loan.last_sender_turn) = (true, None);
+        loan.task_turns = loan.task_turns.saturating_add(1);
+        loan.last_sender_turn = None;
         loan.turn(sockets, &self.standby)
     }
 
@@ -206,7 +217,7 @@ impl Lender {
             standby_until: Time::ZERO,
             last_request: start,
             last_sender_turn: None,
-            has_task_run: false,
+            task_turns: 0,
         });
         task.wake_by_ref();
     }
@@ -221,22 +232,26 @@ impl Lender {
         let shared = Arc::clone(member.shared());
         let start = shared.clock.now();
         let (mut next_tick, mut stalled_ticks, mut has_found_work) = (start + TICK, 0, false);
+        let mut interval = TICK;
         self.begin_loan(&mut slot, member, task);
         while let State::Lent(loan) = &mut slot.state
             && loan.is_active()
         {
             let now = shared.clock.now();
             let is_tick = now >= next_tick;
-            if is_tick && !loan.has_task_run || loan.deadline.is_some_and(|at| at <= now) {
+            // In a long interval, the runtime may have stalled long after the task's last turn.
+            let may_be_stalled = loan.task_turns == 0 || interval > TICK;
+            if is_tick && may_be_stalled || loan.deadline.is_some_and(|at| at <= now) {
                 has_found_work |= !shared.commands.is_asleep();
                 loan.standby_until = Time::ZERO;
                 loan.turn(Sockets::Poll, &self.standby);
                 has_found_work |= loan.member.last_turn().had_input;
             }
             if is_tick {
-                next_tick = now + TICK;
+                interval = tick_interval(interval, loan.task_turns, has_found_work);
+                next_tick = now + interval;
                 stalled_ticks += u8::from(std::mem::take(&mut has_found_work));
-                if std::mem::take(&mut loan.has_task_run) {
+                if std::mem::take(&mut loan.task_turns) > 0 {
                     stalled_ticks = 0;
                 }
             }
@@ -274,5 +289,19 @@ impl Drop for EndOnDrop<'_> {
         let task = slot.task.take();
         drop(slot);
         task.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_are_rare_only_while_the_member_is_quiet() {
+        assert_eq!(tick_interval(TICK, 0, false), QUIET_TICK);
+        assert_eq!(tick_interval(QUIET_TICK, 4, false), QUIET_TICK);
+        assert_eq!(tick_interval(QUIET_TICK, 5, false), TICK);
+        assert_eq!(tick_interval(TICK, 1, false), TICK);
+        assert_eq!(tick_interval(QUIET_TICK, 0, true), TICK, "a stall is confirmed quickly");
     }
 }
