@@ -1,6 +1,6 @@
 //! Handles the frames of the peers, and passes their messages up.
 
-use super::{MAX_FRAME_LEN, MessagesMissed, Routes, SEND, cost_of, schedule_report};
+use super::{MessagesMissed, Routes, SEND, cost_of, schedule_report};
 use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::stack::size::MAX_PAYLOAD_LEN;
 use crate::types::message_run::Account;
@@ -15,8 +15,6 @@ use core::cmp::Ordering;
 
 /// The size of the largest entry: a payload, and a margin for its headers.
 const MAX_ENTRY_LEN: u64 = MAX_PAYLOAD_LEN + 500_000;
-/// The slices for which a new message has room. Growing from one would copy most messages twice more.
-const EXPECTED_SLICES: usize = 8;
 
 /// Consecutive messages with one window and one kind of scope, which are passed up together. At most one of
 /// the lists has any.
@@ -134,9 +132,7 @@ impl Routes {
             }
             FrameKind::Slice { route, is_last, .. } => {
                 session.unreported += cost;
-                let message = session.partial_messages.entry(route).or_insert_with(|| {
-                    Vec::with_capacity(EXPECTED_SLICES * payload.len().min(MAX_FRAME_LEN))
-                });
+                let message = session.partial_messages.entry(route).or_default();
                 if (message.len() + payload.len()) as u64 > MAX_ENTRY_LEN {
                     return None;
                 }
