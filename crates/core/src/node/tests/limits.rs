@@ -267,7 +267,7 @@ fn only_frames_to_an_rgroups_process_may_be_sliced() {
         let mut out = Out::default();
         let mut links = Links::new(Port::Transport, at(9), LinkConfig::default());
         links.connect(Time::ZERO, at(1), &mut out);
-        let conn = ConnId(1);
+        let conn = ConnId(0);
         links.on_event(Time::ZERO, RawEvent::Connected { conn }, &mut out, &mut |_| {});
         let may_slice = |links: &mut Links, out: &mut Out| {
             links.send(Time::ZERO, at(1), StreamFrame::ordered(Bytes::from_static(b"!")), out);

@@ -4,6 +4,7 @@
 //! The newcomer is the end to remove. Otherwise each short-lived member on a host with a broken link
 //! would have the same lasting member excluded again.
 
+use crate::types::capabilities::has_direct_routes;
 use crate::{Cx, Query, Time, Uuid, VecMap, ViewChange};
 use core::time::Duration;
 
@@ -34,7 +35,11 @@ impl RecentJoins {
 
     /// Returns the newcomer of the link to `peer`, whose failure has just been noticed.
     pub(super) fn newcomer_of_link(&self, peer: Uuid, cx: &Cx<'_>) -> Option<Uuid> {
-        if cx.ask_above(|reply| Query::HasAcknowledged(peer, reply)) == Some(true) {
+        // Only members with direct routes exchange unicasts as soon as they meet. Between others, a
+        // missing acknowledgement says nothing about the link.
+        let has_tried = has_direct_routes(peer) && has_direct_routes(cx.local());
+        let has_worked = cx.ask_above(|reply| Query::HasAcknowledged(peer, reply)) == Some(true);
+        if !has_tried || has_worked {
             return None;
         }
         let is_recent = |member: &Uuid| {
