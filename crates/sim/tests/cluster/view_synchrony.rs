@@ -305,7 +305,10 @@ fn skipped(g: &Group, names: &[&str]) -> Vec<bool> {
 fn reported_late_messages(g: &Group) -> Vec<&str> {
     let (h, joiner) = (g.c.history(), g.c.incarnation("J"));
     assert!(g.in_different_views().iter().any(|m| Some(h.message(*m).sender) == joiner));
-    g.not_synchronous().into_iter().map(|(name, _)| name).collect()
+    // The members report independently of each other, in any order.
+    let mut reporters: Vec<&str> = g.not_synchronous().into_iter().map(|(name, _)| name).collect();
+    reporters.sort_unstable();
+    reporters
 }
 
 #[test]

@@ -163,7 +163,9 @@ mod tests {
         [server, caller]
     }
 
-    fn notices<T: Clone + Eq + core::fmt::Debug + Send + Sync + 'static>(member: &mut TestStack) -> Vec<T> {
+    fn notices<T: Clone + Eq + core::fmt::Debug + Send + Sync + 'static>(
+        member: &mut TestStack,
+    ) -> Vec<T> {
         let notices = member.app_events().into_iter().filter_map(|event| match event {
             AppEvent::Notice(notice) => notice.body.get::<T>().cloned(),
             _ => None,

@@ -22,6 +22,8 @@ pub(super) const ROUTES: [Route; 4] =
 pub(super) struct Message {
     pub(super) sender: Address,
     pub(super) route: Route,
+    /// Whether it is flagged to bypass the total order.
+    pub(super) is_unordered: bool,
     pub(super) start: Time,
     /// When it was certainly sent. Unknown if its wait was cancelled.
     pub(super) accepted: Option<Time>,

@@ -43,6 +43,11 @@ fn confirmations_report_what_their_handle_has_not_seen() {
             failed.push(seed);
             println!("seed {seed}: {} violations, {:?}", violations.len(), history.steps);
             violations.iter().take(3).for_each(|violation| println!("  {violation}"));
+            if seeds == 1 {
+                history.views.iter().for_each(|view| println!("view: {view:?}"));
+                history.messages.iter().zip(0..).for_each(|(m, index)| println!("{index}: {m:?}"));
+                history.confirmations.iter().for_each(|call| println!("{call:?}"));
+            }
         }
     }
     println!("coverage: {coverage:#?}");

@@ -54,7 +54,15 @@ fn check_own_message(history: &History, call: &Confirmation, member: Address) ->
 fn was_addressed(history: &History, message: &Message, member: Address) -> bool {
     let views = || history.views.iter().filter(|(at, ..)| *at == message.sender);
     let first = views().rfind(|(_, time, _)| *time < message.start);
-    let sent = message.start..(message.start.0 + ms(50), 0);
+    let mut sent = message.start..(message.start.0 + ms(50), 0);
+    // An unordered synchronous send waits until the earlier messages that it covers are ordered. Its
+    // sender delivers it as soon as it is sent.
+    if history.has_total_order
+        && message.is_unordered
+        && let Some((delivered, _)) = message.handled.get(&message.sender)
+    {
+        sent.end = sent.end.max(*delivered);
+    }
     let later = views().filter(|(_, time, _)| sent.contains(time));
     first.into_iter().chain(later).all(|(.., members)| members.contains(&member))
 }

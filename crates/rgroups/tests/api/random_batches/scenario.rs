@@ -75,6 +75,11 @@ fn config(network: Network, has_total_order: bool) -> Config {
     if has_total_order { config.with_total_order().expect("valid") } else { config }
 }
 
+/// Returns the flags of the raw message with this index.
+fn raw_flags(index: usize) -> Flags {
+    [Flags::empty(), Flags::OOB, Flags::NO_TOTAL_ORDER][index % 3]
+}
+
 #[derive(Clone)]
 struct Run {
     net: TestNet,
@@ -269,14 +274,15 @@ impl Publisher {
         let (sender, route, start) = (self.channel.address(), self.route, self.run.now());
         let messages = &mut self.run.state().0.messages;
         let handled = BTreeMap::new();
-        messages.push(history::Message { sender, route, start, accepted: None, handled });
+        let is_unordered = route == Route::Raw && !raw_flags(messages.len()).is_empty();
+        let accepted = None;
+        messages.push(history::Message { sender, route, is_unordered, start, accepted, handled });
         messages.len() - 1
     }
 
     /// Returns a raw message, which may overtake others.
     fn raw_message(&self, index: usize) -> Message {
-        let flags = [Flags::empty(), Flags::OOB, Flags::NO_TOTAL_ORDER][index % 3];
-        Message::multicast(index.to_string()).with_flags(flags)
+        Message::multicast(index.to_string()).with_flags(raw_flags(index))
     }
 
     fn accept(&self, index: usize) {

@@ -120,7 +120,8 @@ fn store_works_and_fails_over_at_round_trips_of_seconds() {
             let [leader, b, c] = replicas(&net, durable).await;
             let client = Node::client(&net).await;
             let put = async |node: &Node, value: u32, round_trips: u32| {
-                let result = node.map("m").with_timeout(round_trip * round_trips).put(1, value).await;
+                let result =
+                    node.map("m").with_timeout(round_trip * round_trips).put(1, value).await;
                 assert!(result.is_ok(), "write {value} at {round_trip:?}: {result:?}");
             };
             put(&client, 0, 1).await;
