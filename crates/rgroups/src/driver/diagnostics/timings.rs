@@ -20,7 +20,7 @@ mod imp {
     impl Timings {
         pub(crate) fn enable(&self) {}
 
-        pub(crate) fn start(&self, _operation: crate::driver::Timed<'_>) -> Option<()> {
+        pub(crate) fn start(&self, _operation: super::Timed<'_>) -> Option<()> {
             None
         }
     }

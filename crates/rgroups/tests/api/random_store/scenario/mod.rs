@@ -357,8 +357,8 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
         sleep(ms(if disks == Disks::Lying { 4_000 } else { 900 + run.app.below(3_000) })).await;
         run.hosts.iter().for_each(|host| host.ignore_syncs(disks == Disks::Lying));
         // Every few seeds cover these steps, whatever the timing makes them draw.
-        let mut first =
-            [Some(Step::PowerCutOfAll), Some(Step::Grow), None, None][seed as usize % 4];
+        let mut first = [Some(Step::PowerCutOfAll), Some(Step::Grow), Some(Step::Pause), None]
+            [seed as usize % 4];
         // Each run has one or two of these, between its other steps.
         let extras =
             [Step::OldNode, Step::BitFlip, Step::HungDisk, Step::FullDisk, Step::TopicFlood];
