@@ -43,6 +43,8 @@ macro_rules! checks {
 checks! {
     tail_is_dropped_when_its_only_holder_crashes,
     installed_decision_survives_crash_of_holding_decider,
+    decision_that_overtakes_its_messages_is_applied,
+    substitute_decider_adopts_the_decision_of_a_later_member,
     tails_of_two_simultaneous_crashes_are_repaired,
     merged_view_awaits_tail_within_senders_subgroup,
     paused_decider_is_replaced_after_a_second,
@@ -204,6 +206,46 @@ fn installed_decision_survives_crash_of_holding_decider(coordinator: Coordinator
     g.await_view(&survivors);
     g.assert_delivered(&["B", "C"], &tail, TAIL);
     assert!(g.incomplete_flushes().is_empty(), "{:?}", g.incomplete_flushes());
+    g.assert_no_violations();
+}
+
+/// The decider loses power after it has sent its decision, which arrives before the messages.
+fn decision_that_overtakes_its_messages_is_applied(coordinator: Coordinator) {
+    let mut g = Group::of(coordinator, &["A", "B", "C", "S"]);
+    let decider = g.decider();
+    let tail = g.multicast_only_to("S", TAIL, &[decider]);
+    g.c.crash("S");
+    let has_decided = |c: &Cluster| c.view(decider).is_some_and(|v| v.members.len() == 4);
+    assert!(g.c.run_until(20 * SECOND, has_decided));
+    g.c.run_for(Duration::from_millis(2));
+    g.c.power_off(decider);
+    g.c.run_for(SECOND / 2);
+    for name in ["B", "C"] {
+        assert_eq!(g.views(name).last().map(|v| v.members.len()), Some(4), "{name}");
+    }
+    g.assert_delivered(&["B", "C"], &tail, TAIL);
+    assert_eq!(g.incomplete_flushes(), [""; 0]);
+    g.assert_no_violations();
+}
+
+/// Only the last survivor has the decision when the decider loses power. It sends no more reports.
+fn substitute_decider_adopts_the_decision_of_a_later_member(coordinator: Coordinator) {
+    let mut g = Group::of(coordinator, &["A", "B", "C", "D", "S"]);
+    let decider = g.decider();
+    let tail = g.multicast_only_to("S", TAIL, &[decider]);
+    let waiting: Vec<&str> = ["A", "B", "C"].into_iter().filter(|n| *n != decider).collect();
+    for name in &waiting {
+        g.drop(decider, name, "NAKACK2", "XMIT_RSP");
+        g.drop(decider, name, "NAKACK2", "RepairCommit");
+    }
+    g.c.crash("S");
+    let has_installed = |c: &Cluster, name| c.view(name).is_some_and(|v| v.members.len() == 5);
+    assert!(g.c.run_until(20 * SECOND, |c| has_installed(c, "D")));
+    g.c.power_off(decider);
+    g.c.run_for(4 * SECOND);
+    assert!(waiting.iter().all(|name| has_installed(&g.c, name)));
+    g.assert_delivered(&waiting, &tail, TAIL);
+    assert_eq!(g.incomplete_flushes(), [""; 0]);
     g.assert_no_violations();
 }
 

@@ -13,14 +13,25 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-crate::tests![store_is_undisturbed_while_all_members_fill_slow_links];
+crate::tests![
+    store_is_undisturbed_while_all_members_fill_slow_links,
+    store_is_undisturbed_while_all_members_fill_very_slow_links,
+];
 
-const RATE: &str = "5mbit";
-const BYTES_PER_SECOND: f64 = 625_000.0;
 const MESSAGE_BYTES: usize = 50_000;
 const DURATION: Duration = Duration::from_secs(40);
 
 fn store_is_undisturbed_while_all_members_fill_slow_links() {
+    fill_links(5, Duration::from_secs(1));
+}
+
+fn store_is_undisturbed_while_all_members_fill_very_slow_links() {
+    fill_links(2, Duration::from_millis(2_500));
+}
+
+/// Lets all members begin to publish at the same moment, on links of `megabits` per second.
+fn fill_links(megabits: u32, max_median_write: Duration) {
+    let bytes_per_second = f64::from(megabits) * 125_000.0;
     for transport in ["tcp", "udp"] {
         let topology = Topology::create();
         let key = ClusterKey::generate().expect("a key");
@@ -33,7 +44,7 @@ fn store_is_undisturbed_while_all_members_fill_slow_links() {
             let lock = channel.lock(channel.name());
             drop(runtime.block_on(lock.try_lock(GROUP_FORMATION_TIMEOUT)).expect("a lock"));
         }
-        (1..=NAMES.len()).for_each(|host| topology.throttle(host, RATE));
+        (1..=NAMES.len()).for_each(|host| topology.throttle(host, &format!("{megabits}mbit")));
         for (runtime, channel) in &members {
             tasks.spawn_on(use_store_beside_flood(channel.clone()), runtime.handle());
         }
@@ -45,10 +56,10 @@ fn store_is_undisturbed_while_all_members_fill_slow_links() {
         }
         writes.sort_unstable();
         let median = writes[writes.len() / 2];
-        let capacity = BYTES_PER_SECOND * DURATION.as_secs_f64() * NAMES.len() as f64;
+        let capacity = bytes_per_second * DURATION.as_secs_f64() * NAMES.len() as f64;
         let utilization = received as f64 / capacity;
         println!("{transport}: median write {median:?}, utilization {utilization:.2}");
-        assert!(median < Duration::from_secs(1), "{transport}: {writes:?}");
+        assert!(median < max_median_write, "{transport}: {writes:?}");
         assert!(utilization > 0.6, "{transport}: the flood did not fill the links");
     }
 }

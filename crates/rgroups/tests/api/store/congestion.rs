@@ -1,7 +1,7 @@
 //! The store and other control traffic on links that the application fills.
 
 use super::{Load, Node, write};
-use crate::simulated::{has_voters, is_leader, join, ms, until};
+use crate::simulated::{has_voters, is_leader, join, ms, setting, until};
 use bytes::Bytes;
 use rgroups::Config;
 use rgroups::codec::Raw;
@@ -146,24 +146,26 @@ fn writes_that_take_long_to_transmit_keep_the_store_available() {
 
 #[test]
 fn store_works_beside_floods_of_all_members_on_slow_udp_links() {
-    TestNet::run(1, async |net| {
-        let mut nodes = Vec::from(voters(&net, &Config::udp(), 2).await);
-        for name in ["D", "E", "F"] {
-            nodes.push(start(&net, name, &Config::udp()).await);
-        }
-        nodes.iter().for_each(flood);
-        // The start of the flood can disturb the store, which is a known defect.
-        sleep(ms(15_000)).await;
-        let mut guards = Vec::new();
-        for node in &nodes {
-            guards.push(node.lock(node.name()).lock().await.unwrap());
-        }
-        let load = Load::start(&nodes[5]);
-        sleep(ms(10_000)).await;
-        let slowest = load.finish().await;
-        assert!(guards.iter().all(|guard| guard.loss().is_none()));
-        assert!(slowest < ms(2_500), "{slowest:?}");
-    });
+    let first = setting("RGROUPS_SEED", 1);
+    for seed in first..first + setting("RGROUPS_SEEDS", 2) {
+        TestNet::run(seed, async |net| {
+            let mut nodes = Vec::from(voters(&net, &Config::udp(), 2).await);
+            for name in ["D", "E", "F"] {
+                nodes.push(start(&net, name, &Config::udp()).await);
+            }
+            let mut guards = Vec::new();
+            for node in &nodes {
+                guards.push(node.lock(node.name()).lock().await.unwrap());
+            }
+            let load = Load::start(&nodes[5]);
+            nodes.iter().for_each(flood);
+            sleep(ms(25_000)).await;
+            let slowest = load.finish().await;
+            println!("seed {seed}: the slowest write took {slowest:?}");
+            assert!(guards.iter().all(|guard| guard.loss().is_none()));
+            assert!(slowest < ms(2_500), "{slowest:?}");
+        });
+    }
 }
 
 #[test]

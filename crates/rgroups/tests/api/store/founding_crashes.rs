@@ -147,3 +147,35 @@ fn crash_of_a_founder_at_any_point_leaves_one_store() {
         }
     }
 }
+
+/// After a crash at any step, the remaining founders either complete the founding or say that they are too few.
+#[test]
+fn founding_that_cannot_complete_is_reported() {
+    let seed = setting("RGROUPS_SEED", 1);
+    let duration = duration_of_a_founding(seed);
+    for victims in [&[0][..], &[1, 2]] {
+        for offset in (0..=duration).step_by(LATENCY as usize) {
+            println!("the founders {victims:?} crash after {offset} of {duration} ms");
+            TestNet::run(seed, async |net| {
+                let founding = Founding::begin(&net, durable).await;
+                sleep(ms(offset)).await;
+                victims.iter().for_each(|victim| founding.crash(*victim));
+                sleep(secs(15)).await;
+                let members = founding.members();
+                let remaining = 3 - victims.len();
+                assert_eq!(members.len(), remaining, "a join has not returned");
+                for status in members.iter().map(status) {
+                    match status.availability {
+                        Availability::Founding => {
+                            let counts = (status.founders.len(), status.target_voters);
+                            assert_eq!(counts, (remaining, 3), "{status}");
+                        }
+                        Availability::Available => {}
+                        Availability::NoQuorum if remaining == 1 && status.id.is_some() => {}
+                        other => panic!("{other:?}: {status}"),
+                    }
+                }
+            });
+        }
+    }
+}
