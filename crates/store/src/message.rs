@@ -236,6 +236,8 @@ pub(crate) struct CopyInfo {
     pub(crate) membership: Option<LogId>,
     /// During a change, the old and the new voters.
     pub(crate) voters: Vec<Seat>,
+    /// The number of voters to maintain. Until the store is established, the number of founders that
+    /// another founding needs.
     pub(crate) target_voters: u32,
     pub(crate) bytes: u64,
     pub(crate) quota: u64,

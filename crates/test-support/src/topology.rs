@@ -114,7 +114,16 @@ impl Topology {
 
     /// Limits a host's link in both directions to `rate`, such as `8mbit`.
     pub fn throttle(&self, host: usize, rate: &str) {
-        let limit = format!("root tbf rate {rate} burst 32kbit latency 400ms");
+        self.shape(host, &format!("root tbf rate {rate} burst 32kbit latency 400ms"));
+    }
+
+    /// Like [`Self::throttle`], with queues of 256 kB whatever the rate is.
+    pub fn throttle_with_long_queues(&self, host: usize, rate: &str) {
+        self.shape(host, &format!("root tbf rate {rate} burst 32kbit limit 256k"));
+    }
+
+    /// Adds the queueing discipline `limit` to both directions of a host's link.
+    fn shape(&self, host: usize, limit: &str) {
         let at = &self.hosts[host - 1].0;
         run(&format!("tc -n {at} qdisc add dev eth0 {limit}")).expect("tc");
         let (at, port) = (&self.switch.0, format!("port{host}"));

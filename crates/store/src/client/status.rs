@@ -201,12 +201,19 @@ impl StatusTracker {
         }
         let mut is_founded = false;
         for replica in peers.replicas(now) {
-            match replica.info.holding {
+            match &replica.info.holding {
                 Holding::Nothing { expected, is_founder, .. } => {
-                    status.target_voters = status.target_voters.max(expected);
+                    status.target_voters = status.target_voters.max(*expected);
                     status.founders.extend(is_founder.then(|| replica.info.node.name.clone()));
                 }
-                Holding::Copy(_) => is_founded = true,
+                Holding::Copy(copy) if copy.is_established || peers.can_elect(copy, now) => {
+                    is_founded = true;
+                }
+                // This founding cannot complete. The replica takes part in the next one.
+                Holding::Copy(copy) => {
+                    status.target_voters = status.target_voters.max(copy.target_voters);
+                    status.founders.push(replica.info.node.name.clone());
+                }
                 Holding::Standby(_) | Holding::Failed(_) => {}
             }
         }

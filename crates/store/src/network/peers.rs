@@ -326,7 +326,11 @@ impl Peers {
         if self.leader(now).is_some() {
             return true;
         }
-        let Some((_, copy)) = self.latest() else { return false };
+        self.latest().is_some_and(|(_, copy)| self.can_elect(copy, now))
+    }
+
+    /// Returns whether this member reaches a majority of the voters that `copy` knows of.
+    pub(crate) fn can_elect(&self, copy: &CopyInfo, now: Time) -> bool {
         let is_majority = |is_in_set: fn(&Seat) -> bool| {
             let voters = || copy.voters.iter().filter(|seat| is_in_set(seat));
             let reachable = voters().filter(|seat| self.reachable(seat.id, now).is_some());

@@ -274,9 +274,11 @@ impl RaftNode {
             last_log: self.log.last().max(applied.meta.last_log_id),
             membership: *membership.log_id(),
             voters,
-            target_voters: Some(applied.state.target_voters)
-                .filter(|n| *n > 0)
-                .unwrap_or(config.voters),
+            target_voters: match applied.state.target_voters {
+                0 if self.is_established => config.voters,
+                0 => config.founder_count() as u32,
+                target => target,
+            },
             bytes: content.bytes,
             is_written: content.is_written,
             suspended_by: applied.state.lineage.suspended_by(&self.identity),

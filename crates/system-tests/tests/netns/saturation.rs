@@ -44,7 +44,8 @@ fn fill_links(megabits: u32, max_median_write: Duration) {
             let lock = channel.lock(channel.name());
             drop(runtime.block_on(lock.try_lock(GROUP_FORMATION_TIMEOUT)).expect("a lock"));
         }
-        (1..=NAMES.len()).for_each(|host| topology.throttle(host, &format!("{megabits}mbit")));
+        (1..=NAMES.len())
+            .for_each(|host| topology.throttle_with_long_queues(host, &format!("{megabits}mbit")));
         for (runtime, channel) in &members {
             tasks.spawn_on(use_store_beside_flood(channel.clone()), runtime.handle());
         }
@@ -84,7 +85,7 @@ struct Outcome {
     bytes_from_others: usize,
 }
 
-/// Panics if a write fails, the member's lock is lost, or the store's leader changes.
+/// Panics if a write fails, the member's lock is lost, or the store changes its leader or is not ready.
 async fn use_store_beside_flood(channel: Channel) -> Outcome {
     let topic = channel.topic::<Bytes>("flood").with_codec::<Raw>();
     let mut subscription = topic.subscribe().await;
@@ -116,6 +117,12 @@ async fn use_store_beside_flood(channel: Channel) -> Outcome {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    let _ = timeout(DURATION, async { tokio::join!(publish, receive, write) }).await;
+    let watch_status = async {
+        let mut statuses = channel.store_statuses().expect("the member uses the store");
+        while let Some(status) = statuses.next().await {
+            assert!(status.is_ready, "{} is not ready: {status}", channel.name());
+        }
+    };
+    let _ = timeout(DURATION, async { tokio::join!(publish, receive, write, watch_status) }).await;
     outcome
 }

@@ -159,10 +159,14 @@ fn store_works_beside_floods_of_all_members_on_slow_udp_links() {
             }
             let load = Load::start(&nodes[5]);
             nodes.iter().for_each(flood);
-            sleep(ms(25_000)).await;
+            sleep(ms(15_000)).await;
+            let slowest_at_start = load.finish().await;
+            let load = Load::start(&nodes[4]);
+            sleep(ms(10_000)).await;
             let slowest = load.finish().await;
-            println!("seed {seed}: the slowest write took {slowest:?}");
+            println!("seed {seed}: the slowest writes took {slowest_at_start:?} and {slowest:?}");
             assert!(guards.iter().all(|guard| guard.loss().is_none()));
+            assert!(slowest_at_start < ms(4_000), "{slowest_at_start:?}");
             assert!(slowest < ms(2_500), "{slowest:?}");
         });
     }

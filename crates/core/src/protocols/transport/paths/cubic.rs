@@ -14,8 +14,9 @@ const BETA: f64 = 0.7;
 /// The growth per round trip, in segments, that matches the average throughput of TCP Reno.
 const RENO_GROWTH: f64 = 3.0 * (1.0 - BETA) / (1.0 + BETA);
 
-/// The window before any feedback, in bytes.
-pub(super) const INITIAL_WINDOW: u64 = 32_000;
+/// The window before any feedback, in bytes (RFC 9002, section 7.2). The paths of all senders can start
+/// together, and their initial windows then wait in the same queues.
+pub(super) const INITIAL_WINDOW: u64 = 14_720;
 /// The bytes that may always be in flight: two probe intervals. Only the pacer enforces a smaller
 /// window, as in Swift (Kumar et al., 2020).
 pub(super) const MIN_WINDOW: u64 = 12_000;

@@ -325,10 +325,17 @@ impl Paths {
             let kind = TrafficKind::Multicast;
             let selected =
                 |p: &&Path| p.feedback(kind).is_some_and(|f| f.is_unresponsive() == unresponsive);
-            self.paths.values().filter(selected).filter_map(|p| p.limits(kind)).reduce(strictest)
+            self.paths
+                .values()
+                .filter(selected)
+                .filter_map(|p| p.limits(kind, true))
+                .reduce(strictest)
         };
         let limits = match dest {
-            Some(member) => self.paths.get(&member).and_then(|p| p.limits(TrafficKind::Unicast)),
+            Some(member) => {
+                let is_member = self.receivers.contains(&member);
+                self.paths.get(&member).and_then(|p| p.limits(TrafficKind::Unicast, is_member))
+            }
             // Unresponsive receivers set the pace only if there are no others.
             None => multicast(false).or_else(|| multicast(true)),
         };

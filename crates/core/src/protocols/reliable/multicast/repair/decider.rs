@@ -29,6 +29,13 @@ impl ReliableMulticast {
         {
             if cx.now.since(active.view_sent_at) >= VIEW_RESEND_DELAY {
                 active.view_sent_at = cx.now;
+                if active.substitutes(local, cx.now) {
+                    // A survivor that has the decision of the previous decider no longer reports, but
+                    // it responds to a report with that decision.
+                    for survivor in &unreported {
+                        self.send_report_to(*survivor, cx);
+                    }
+                }
                 cx.raise(Dir::Up, FlushEvent::ViewMissingAt(unreported));
             }
             return;

@@ -42,7 +42,7 @@ use crate::types::capabilities;
 use crate::wire::Flags;
 pub(crate) use crate::wire::envelope::ranges::Ranges;
 use crate::wire::envelope::ranges::is_after;
-use crate::wire::envelope::repair::Report;
+use crate::wire::envelope::repair::{Commit, Report};
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
     AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Mark, Time, TimerKey, Trace, Uuid,
@@ -135,6 +135,8 @@ struct ActiveRepair {
     view_sent_at: Time,
     /// When this member last sent its report.
     reported_at: Option<Time>,
+    /// The last decision that arrived before its messages. It is applied when they have arrived.
+    incomplete_decision: Option<Commit>,
     /// The first message that was missing when the last decision arrived.
     first_missing: Option<(Uuid, i64)>,
     /// Number of times that a decision arrived while the first missing message was still
@@ -181,6 +183,11 @@ impl ActiveRepair {
             return self.rank(local) == 0;
         }
         self.rank(local) <= self.due_decider_rank(now).min(MAX_DECIDERS - 1)
+    }
+
+    /// Returns whether `local` acts as a decider in place of the first survivor at `now`.
+    fn substitutes(&self, local: Uuid, now: Time) -> bool {
+        self.rank(local) > 0 && self.decides(local, now)
     }
 
     /// Returns the member that `local` reports to.
@@ -239,6 +246,18 @@ impl Repair {
         let windows =
             self.frozen.iter().map(|(m, f)| f.sender.window.summary(*m, f.delivery_set.clone()));
         Report { windows: windows.collect(), own: None }
+    }
+
+    /// Returns whether the frozen windows hold all messages that `delivery_sets` adds to the
+    /// undecided tails.
+    fn holds_tails(&self, delivery_sets: &[(Uuid, DeliverySet)]) -> bool {
+        delivery_sets.iter().all(|(of, delivery_set)| {
+            let undecided = self.frozen.get(of).filter(|f| f.delivery_set.is_none());
+            undecided.is_none_or(|f| {
+                let summary = f.sender.window.summary(*of, None);
+                decision::lacking_in(&summary, delivery_set).next().is_none()
+            })
+        })
     }
 
     /// Returns the other survivors that have not reported for the pending view.
@@ -324,6 +343,7 @@ impl ReliableMulticast {
             step: RepairPhase::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
+            incomplete_decision: None,
             first_missing: None,
             stalled_replies: 0,
         });

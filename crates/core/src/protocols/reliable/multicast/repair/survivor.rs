@@ -19,10 +19,17 @@ use alloc::vec::Vec;
 impl ReliableMulticast {
     /// Sends the decider a summary of this member's windows for the departed members.
     pub(super) fn send_report(&mut self, cx: &mut Cx<'_>) {
+        let active = self.repair.active.as_ref();
+        if let Some(decider) = active.and_then(|active| active.decider(cx.local(), cx.now)) {
+            self.send_report_to(decider, cx);
+        }
+    }
+
+    /// Sends the report to `to`, which responds if it has the decision.
+    pub(super) fn send_report_to(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let report = self.repair.own_report();
         let report = self.add_sender_state(report);
         let Some(active) = &mut self.repair.active else { return };
-        let Some(to) = active.decider(cx.local(), cx.now) else { return };
         active.reported_at = Some(cx.now);
         cx.send_down(messages::report(to, active.view.id, &report));
     }
@@ -131,7 +138,8 @@ impl ReliableMulticast {
         }
     }
 
-    /// Handles a decision. Applies it if no message is missing, and otherwise reports again.
+    /// Handles a decision. Applies it if no message is missing, and otherwise keeps it and reports
+    /// again.
     fn receive_commit(&mut self, src: Uuid, view: ViewId, commit: &Commit, cx: &mut Cx<'_>) {
         let waits = self.repair.active.as_ref().filter(|active| active.view.id == view);
         let Some(active) = waits.filter(|_| src != cx.local()) else {
@@ -139,8 +147,10 @@ impl ReliableMulticast {
         };
         // Once `report_to_others_if_stalled` has sent reports to other survivors, they reply with
         // decisions too. Only their messages were wanted, so ignore a decision that is not from the
-        // decider.
-        if active.stalled_replies > 0 && active.decider(cx.local(), cx.now) != Some(src) {
+        // decider. A substitute decider has asked for their decisions.
+        let is_awaited = active.substitutes(cx.local(), cx.now)
+            || active.decider(cx.local(), cx.now) == Some(src);
+        if active.stalled_replies > 0 && !is_awaited {
             return;
         }
         let synchronous = active.synchrony.is_some();
@@ -170,9 +180,21 @@ impl ReliableMulticast {
             self.handle_decision(commit, cx);
         } else if complete {
             return self.apply_decision(&commit.delivery_sets, cx);
+        } else if let Some(active) = &mut self.repair.active {
+            active.incomplete_decision = Some(commit.clone());
         }
         if !complete && may_report_again && lacks != first_missing {
-            self.send_report(cx);
+            self.send_report_to(src, cx);
+        }
+    }
+
+    /// Applies a decision that had overtaken its messages, if they have all arrived by now.
+    fn try_apply_incomplete_decision(&mut self, cx: &mut Cx<'_>) {
+        let active = self.repair.active.as_ref();
+        let commit = active.and_then(|active| active.incomplete_decision.as_ref());
+        if let Some(commit) = commit.filter(|c| self.repair.holds_tails(&c.delivery_sets)).cloned()
+        {
+            self.apply_decision(&commit.delivery_sets, cx);
         }
     }
 
@@ -217,6 +239,8 @@ impl ReliableMulticast {
         });
         self.repair.counters.fetched += fetched;
         if fetched > 0 {
+            self.try_apply_incomplete_decision(cx);
+            self.try_complete_synchronous_change(cx);
             self.fetched(cx);
         }
     }

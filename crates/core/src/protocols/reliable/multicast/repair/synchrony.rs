@@ -232,15 +232,7 @@ impl ReliableMulticast {
             return;
         }
         let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
-        let lacks = |(of, delivery_set): &(Uuid, DeliverySet)| {
-            let frozen = self.repair.frozen.get(of).filter(|f| f.delivery_set.is_none());
-            frozen.is_some_and(|f| {
-                decision::lacking_in(&f.sender.window.summary(*of, None), delivery_set)
-                    .next()
-                    .is_some()
-            })
-        };
-        if !delivery_sets.iter().any(lacks) {
+        if self.repair.holds_tails(&delivery_sets) {
             self.apply_decision(&delivery_sets, cx);
         }
     }
