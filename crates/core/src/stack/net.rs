@@ -60,7 +60,7 @@ pub struct OutFrame {
     pub padding_limit: Option<usize>,
 }
 
-/// A packet to send that holds a run of multicasts.
+/// A packet to send that holds a run of consecutive messages.
 #[derive(Debug)]
 pub struct OutRun {
     /// The network destination.

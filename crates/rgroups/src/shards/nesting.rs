@@ -2,7 +2,8 @@
 //!
 //! A handover waits for the shard's handlers, which may wait for their own calls to shards that are also being
 //! handed over. Such a shard therefore still admits a request that is deeper than one of its running handlers.
-//! No handler starts at the least running depth, so that depth keeps rising, and the handover ends under any load.
+//! No handler starts at the least running depth, so that depth keeps rising, and nested calls cannot postpone
+//! the handover for ever.
 //!
 //! The depth only spares a handover the [pauses](super::pause) that end without success. It is 0 for a call from
 //! another task or through a plain RPC.

@@ -106,6 +106,8 @@ impl<S> Owner<S> {
         let ownership =
             Arc::new(Ownership { guard: Arc::clone(&guard), state: Arc::clone(&state) });
         let _outgoing_permit = loop {
+            // Requests that were held during an earlier handover no longer wait.
+            self.slot().lock().held_until = None;
             self.enter(Phase::Serving(Arc::clone(&ownership)));
             let permit = self.wait_for_handover(&guard).await;
             if self.wait_for_handlers(&ownership).await {

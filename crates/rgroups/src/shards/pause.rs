@@ -12,6 +12,9 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time for which the first pause holds requests. It doubles with each further pause.
 const MIN_HOLD: Duration = Duration::from_millis(250);
 const MAX_DOUBLINGS: u32 = 12;
+/// The number of pauses that any held request can end. Later ones outlast the handlers first, because a request
+/// whose timeout is shorter than a handler would otherwise prevent the handover.
+const LENIENT_PAUSES: u32 = 2;
 
 /// A summary of running handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,15 +48,10 @@ impl Activity {
 enum State {
     /// No request has been held yet, so no handler can be waiting for one.
     Paused,
-    Holding {
-        since: Duration,
-        until: Duration,
-    },
+    /// No held request ends it before `at_least_until`.
+    Holding { since: Duration, at_least_until: Duration, until: Duration },
     /// It lasts at least `until` then, and until the handlers from before `since` have ended.
-    Resumed {
-        since: Duration,
-        until: Duration,
-    },
+    Resumed { since: Duration, until: Duration },
 }
 
 /// The pauses of one handover. All times are the channel's uptime.
@@ -84,16 +82,18 @@ impl Pauses {
             (State::Paused, None) => State::Paused,
             (State::Paused, Some(limit)) => {
                 // Under a steady load, the age of the oldest handler shows how long the others will take.
+                let handlers_end = now.saturating_add(activity.age.saturating_mul(2));
                 let hold = MIN_HOLD * (1 << self.count.min(MAX_DOUBLINGS));
-                let hold = hold.saturating_add(activity.age.saturating_mul(2));
-                State::Holding { since: now, until: limit.min(now.saturating_add(hold)) }
+                let until = limit.min(handlers_end.saturating_add(hold));
+                let at_least_until = if self.count < LENIENT_PAUSES { now } else { handlers_end };
+                State::Holding { since: now, at_least_until, until }
             }
-            (State::Holding { since, until }, _) => {
+            (State::Holding { since, at_least_until, until }, _) => {
                 let until = held_until.map_or(until, |limit| limit.min(until));
                 let held = now - since;
                 // A handler keeps half of the time that it had when the first request was held.
-                if now < until && held < activity.remaining {
-                    State::Holding { since, until }
+                if now < until.max(at_least_until) && held < activity.remaining {
+                    State::Holding { since, at_least_until, until }
                 } else {
                     self.count += 1;
                     let factor = 1 + mix(mix(self.seed) ^ u64::from(self.count)) % 3;

@@ -42,7 +42,7 @@ pub(super) enum Assignment {
     Claimed,
     /// The handover begins at once.
     Revoked,
-    /// The shutdown has only the time for the save left, so the handlers are cancelled.
+    /// A shutdown has only the time for the save left, so the handlers are cancelled.
     Overdue,
 }
 

@@ -23,7 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause before the member tries again to become a host.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most time for which the idle shards of a suspended directory wait for the handlers of others. The voter
-/// that has suspended it is shutting down, and waits for the saves.
+/// that has suspended it is shutting down, and waits for the saves. Handlers that run for as long again are
+/// cancelled.
 const SUSPENSION_GRACE: Duration = Duration::from_secs(3);
 
 pub(super) fn start<S: Send + Sync + 'static>(
@@ -54,6 +55,7 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         // Ending the hosting removes the member from the directory, so successors claim its shards.
         let until_drain = until(self.host(), drain_guard.shutdown_requested()).await;
         self.unsaved.store(0, Ordering::Relaxed);
+        self.cancelled.store(0, Ordering::Relaxed);
         self.give_up_all(Assignment::Offered);
         let released = async {
             for slot in &self.slots {
@@ -146,11 +148,26 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
                 within(&self.channel, SUSPENSION_GRACE, self.wait_until_all_are_idle()).await;
             }
             self.assign(&hosts);
+            if hosts.is_empty() {
+                self.cancel_handlers_after(SUSPENSION_GRACE).await;
+            }
             if !replica.changed().await {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Lets the revoked shards be saved after `grace`, even if their load never ends.
+    async fn cancel_handlers_after(&self, grace: Duration) {
+        let stopped = async {
+            for slot in &self.slots {
+                slot.wait_until(|slot| slot.running.is_empty() && slot.serving().is_none()).await;
+            }
+        };
+        if within(&self.channel, grace, stopped).await.is_none() {
+            self.give_up_all(Assignment::Overdue);
+        }
     }
 
     /// Starts the tasks of the shards that belong to this member, and offers all others to their assignees.
@@ -162,7 +179,7 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
                 slot.assignment = match assignee {
                     Some(host) if host == local => Assignment::Assigned,
                     Some(_) => slot.assignment.max(Assignment::Offered),
-                    None => Assignment::Revoked,
+                    None => slot.assignment.max(Assignment::Revoked),
                 };
                 if slot.is_assigned() {
                     slot.min_depth = 0;

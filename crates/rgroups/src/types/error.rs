@@ -279,11 +279,11 @@ fn bind_address_hint(all: &[NetInterface]) -> String {
 
 /// An error from sending a message.
 ///
-/// Except for [`SendError::Unacknowledged`], nothing was sent and no sequence number was consumed.
+/// Unless [`SendError::may_have_applied`] says otherwise, nothing was sent and no sequence number was consumed.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The channel is closed.
+    /// The channel is closed. If it stopped during the call, the message may have been sent.
     #[error("failed to send: the connection to the cluster is closed")]
     Closed,
     /// The channel [requires a quorum](crate::ChannelBuilder::require_quorum), and has none.
@@ -360,7 +360,7 @@ impl SendError {
     /// Returns whether the message may be delivered despite the error. If not, it is safe to repeat.
     #[must_use]
     pub fn may_have_applied(&self) -> bool {
-        matches!(self, Self::Unacknowledged { .. })
+        matches!(self, Self::Unacknowledged { .. } | Self::Closed)
     }
 }
 

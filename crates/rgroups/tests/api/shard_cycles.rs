@@ -296,6 +296,76 @@ fn hosts_keep_their_idle_shards_when_the_store_is_about_to_stop() {
 }
 
 #[test]
+fn shard_that_is_never_idle_is_saved_when_the_store_is_about_to_stop() {
+    simulate(async |net| {
+        let (database, mut hosts) = (Database::default(), Vec::new());
+        let builder = |name| with_key(net.host(name).builder_with(Config::tcp([])));
+        let (_caller, clients) = start_caller(builder("caller").store_client()).await;
+        for name in ["A", "B", "C"] {
+            hosts.push(join(database.add_host(0, builder(name).voters(3).data_dir("d"))).await);
+        }
+        sleep(LEASE * 3).await;
+        assert_eq!(hosts[0].shutdown(secs(20)).await, Ok(()));
+        sleep(secs(2)).await;
+        let owners = database.lock().owners.clone();
+        let (&(_, busy), _) = owners.iter().find(|(_, owner)| *owner == "C").expect("a shard");
+        let call_forever = async |number: u32| {
+            let hop = |n| hop(0, busy, (number * 2 + n) as usize, Via::OtherTask);
+            sleep(ms(130) * number).await;
+            loop {
+                let _ = clients.call(&[hop(0), hop(1)], CALL_TIMEOUT).await;
+                sleep(ms(1)).await;
+            }
+        };
+        let stop = async {
+            sleep(secs(1)).await;
+            assert_eq!(hosts[1].shutdown(secs(20)).await, Ok(()));
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..3).map(call_forever)) => unreachable!(),
+            () = stop => database.assert_all_saved(),
+        }
+    });
+}
+
+#[test]
+fn caller_with_a_short_timeout_does_not_postpone_a_handover() {
+    on_both_transports(async |cluster| {
+        let _a = cluster.start("A", &[0]).await;
+        let slow_failures = Arc::new(AtomicU64::new(0));
+        // Calls start at fixed times, so that a pause does not align them.
+        let call_forever = async |number: u32| {
+            let (index, is_slow) = (number % COUNT, number < COUNT);
+            for round in 0.. {
+                let clients = cluster.clients.clone();
+                let hop = hop(0, index, if is_slow { 1 + round % 16 } else { 0 }, Via::OwnTask);
+                let (millis, timeout) = if is_slow { (600, secs(10)) } else { (0, ms(100)) };
+                let failures = Arc::clone(&slow_failures);
+                tokio::spawn(async move {
+                    let result = clients.call(&[Hop { millis, ..hop }], timeout).await;
+                    failures.fetch_add(u64::from(is_slow && result.is_err()), Relaxed);
+                });
+                sleep(if is_slow { ms(200) } else { ms(110) }).await;
+            }
+        };
+        let change = async {
+            sleep(secs(1)).await;
+            let _b = cluster.start("B", &[0]).await;
+            sleep(secs(15)).await;
+            let owners = cluster.database.lock().owners.clone();
+            assert!(owners.values().any(|owner| owner == "B"), "{owners:?}");
+            assert_eq!(slow_failures.load(Relaxed), 0);
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..2 * COUNT).map(call_forever)) => unreachable!(),
+            () = change => {}
+        }
+    });
+}
+
+#[test]
 fn shard_that_is_never_idle_stays_available_and_moves_once_it_is() {
     on_both_transports(async |cluster| {
         let a = cluster.start("A", &[0]).await;

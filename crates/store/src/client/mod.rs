@@ -199,7 +199,7 @@ impl Client {
         let factor = 3 << self.connect_timeouts.min(MAX_CONNECT_DOUBLINGS);
         let has_timed_out = match self.link {
             Link::Connecting(_, since) => {
-                let round_trip = self.cx.network().peers.longest_round_trip();
+                let round_trip = self.cx.network().peers.longest_round_trip(now);
                 now > since + (self.cx.config.silence() + round_trip) * factor
             }
             Link::Down | Link::Up(_) | Link::Suspended(_) => false,

@@ -161,11 +161,13 @@ impl Peers {
         self.peers.get(&member).map_or(Duration::ZERO, |peer| peer.round_trip.estimate())
     }
 
-    /// Returns the longest round trip to a voter, even a silent one.
-    pub(crate) fn longest_round_trip(&self) -> Duration {
+    /// Returns the longest round trip to a voter. A silent one counts for [`FORGET_AFTER`], because all seem
+    /// silent after a pause of this process. Its estimate then no longer changes.
+    pub(crate) fn longest_round_trip(&self, now: Time) -> Duration {
         let voters = self.latest().into_iter().flat_map(|(_, copy)| &copy.voters);
         let members = voters.filter_map(|seat| self.member_of(seat.id));
-        members.map(|member| self.round_trip(member)).max().unwrap_or_default()
+        let recent = members.filter(|member| self.quiet_for(*member, now) <= Some(FORGET_AFTER));
+        recent.map(|member| self.round_trip(member)).max().unwrap_or_default()
     }
 
     pub(super) fn round_trip_mut(&mut self, member: Uuid) -> Option<&mut RoundTrip> {

@@ -154,7 +154,9 @@ impl Replica {
             let has_lost = self.loses_automatically(&own, rival, now);
             return has_lost.then(|| Decision::Retire(rival.identity.clone()));
         }
-        let is_overdue = now - self.had_majority_at > self.config.recover_after?;
+        // The copy of a silent holder still exists, and may have writes that the others lack.
+        let is_overdue = now - self.had_majority_at > self.config.recover_after?
+            && peers.silent_holders(now).is_empty();
         let (best, _) =
             peers.copies(now).max_by_key(|(live, copy)| (copy.last_log, live.info.id))?;
         (is_overdue && best.member == self.cx.local).then_some(Decision::Recover(own.identity.id))

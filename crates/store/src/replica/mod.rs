@@ -125,6 +125,8 @@ struct Replica {
     directory_lock: Option<DirectoryLock>,
     /// The members that have held that lock while this one waited for it. They had this replica's id.
     predecessors: Vec<Uuid>,
+    /// When the datagrams of the predecessors can no longer be under way.
+    predecessors_until: Time,
 }
 
 fn new_id() -> NodeId {
@@ -157,6 +159,7 @@ pub(crate) fn spawn(
         unrivalled_at: Time::ZERO,
         directory_lock: None,
         predecessors: Vec::new(),
+        predecessors_until: Time::ZERO,
     };
     runtime::spawn(async move {
         replica.supervise(inputs).await;
@@ -323,6 +326,9 @@ impl Replica {
             && copy.voters != self.last_voters
         {
             self.last_voters.clone_from(&copy.voters);
+        }
+        if now > self.predecessors_until {
+            self.predecessors.clear();
         }
         let Some(original) = peers.duplicate(self.meta.id, &self.predecessors, now) else {
             return Ok(());

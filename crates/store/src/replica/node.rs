@@ -376,7 +376,7 @@ impl RaftNode {
         now: Time,
     ) {
         // On an overloaded machine, such pauses are the rule, and are part of the round trip.
-        let silence = self.cx.config.silence() + self.cx.network().peers.longest_round_trip();
+        let silence = self.cx.config.silence() + self.cx.network().peers.longest_round_trip(now);
         let was_paused = now > std::mem::replace(&mut self.reviewed_at, now) + silence;
         if was_paused {
             self.timers.resume(now);

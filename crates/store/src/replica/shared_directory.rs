@@ -7,6 +7,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use rgroups_wire::Uuid;
@@ -19,6 +20,10 @@ use crate::context::Context;
 use crate::engine::Input;
 use crate::message::Life;
 use crate::storage::DirectoryLock;
+
+/// How long after a takeover a predecessor may still be heard. A listed member that is heard later is alive,
+/// so this directory is a copy of its own.
+const PREDECESSOR_GRACE: Duration = Duration::from_secs(15);
 
 /// The result of a replica's first attempt to open its storage.
 pub(super) enum Opening {
@@ -97,6 +102,7 @@ impl Replica {
             Ok(predecessors) => self.predecessors = predecessors,
             Err(error) => return ControlFlow::Continue(Err(error.into())),
         }
+        self.predecessors_until = cx.now() + PREDECESSOR_GRACE;
         self.keep(waiting.lock);
         cx.notify(Notice::Info("taking over the shared data directory of the store".into()));
         ControlFlow::Continue(self.open().await)

@@ -1,7 +1,8 @@
 //! The unsent replies to a caller that has no session, such as a JGroups member.
 //!
-//! They leave as plain unicasts, but follow the rules of a session: the methods take turns, the transport's
-//! queue stays short, and a method that exceeds its budget is [reported](ReplyBacklog).
+//! They leave as plain unicasts. As in a session, the methods take turns, the transport's queue stays short,
+//! and a method that exceeds its budget is [reported](ReplyBacklog). Unlike there, no reply expires, because
+//! JGroups members send no deadline.
 
 use super::queue_limit::{MIN_LIMIT, QueueLimit};
 use super::{ReplyBacklog, cost_of};

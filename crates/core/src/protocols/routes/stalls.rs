@@ -63,10 +63,11 @@ impl Routes {
             cx.raise(Dir::Down, MembershipEvent::Exclude(excluded));
         }
         let until = Time(now.0.saturating_sub(CHECK_INTERVAL.as_nanos() as u64));
-        for (stream, since, op) in self.waiting.take_unreported(until) {
+        for (stream, since, op) in self.waiting.unreported(until) {
             // No member blocks a request that only waits for the link.
             let by = self.blockers(stream).members;
             if !by.is_empty() {
+                self.waiting.mark_reported(stream);
                 cx.notify_app(AppEvent::Blocked { op, by, since });
             }
         }

@@ -170,17 +170,24 @@ impl WaitingMessages {
         })
     }
 
-    /// Returns the streams whose first message has waited since `until` or earlier, each with that time and
-    /// its first operation. It returns a message only once.
-    pub(super) fn take_unreported(&mut self, until: Time) -> Vec<(Stream, Time, Option<OpId>)> {
+    /// Returns the streams whose first message has waited since `until` or earlier and is not reported yet,
+    /// each with that time and its first operation.
+    pub(super) fn unreported(&self, until: Time) -> Vec<(Stream, Time, Option<OpId>)> {
         let mut unreported = Vec::new();
-        for (stream, queue) in &mut self.queues {
-            let head = queue.front_mut();
-            if let Some(since) = head.and_then(|m| m.unreported_since.take_if(|at| *at <= until)) {
+        for (stream, queue) in &self.queues {
+            let since = queue.front().and_then(|head| head.unreported_since);
+            if let Some(since) = since.filter(|at| *at <= until) {
                 unreported.push((*stream, since, queue.iter().find_map(WaitingMessage::op)));
             }
         }
         unreported
+    }
+
+    /// Records that the wait of the first message of `stream` has been reported.
+    pub(super) fn mark_reported(&mut self, stream: Stream) {
+        if let Some(head) = self.queues.get_mut(&stream).and_then(|queue| queue.front_mut()) {
+            head.unreported_since = None;
+        }
     }
 
     pub(super) fn refuse_all(&mut self, cx: &mut Cx<'_>) {

@@ -135,8 +135,11 @@ impl Record {
     }
 
     /// For a direct topic, returns when the latest message was sent that `member` has not got, although it
-    /// would be owed that message as a subscriber.
-    fn last_skipped(&self, member: Uuid, peer: &Peer) -> Option<u64> {
+    /// would be owed that message as a subscriber. Unless the ledger `tracks_audiences`, that may be any message.
+    fn last_skipped(&self, member: Uuid, peer: &Peer, tracks_audiences: bool) -> Option<u64> {
+        if !tracks_audiences {
+            return self.last_sent_since(peer.joined);
+        }
         let audience = self.audience.as_ref()?;
         let addressee = audience.addressees.get(&member);
         let skipped = addressee.map_or(audience.last_admitted, |to| to.last_skipped);
@@ -427,7 +430,8 @@ impl Ledger {
         let stream = Stream { route, dest: None };
         let (skipped, consumed) = match self.records.get(&stream) {
             Some(record) => {
-                (record.last_skipped(member, &peer.unwrap_or_default()), record.consumed)
+                let peer = peer.unwrap_or_default();
+                (record.last_skipped(member, &peer, self.tracks_audiences), record.consumed)
             }
             None => {
                 let record = untracked_record(&self.forgotten, stream);
@@ -456,7 +460,9 @@ impl Ledger {
         let peer = self.peers.get(&member).copied().unwrap_or_default();
         let mut missed = BTreeSet::new();
         for record in self.records.values_mut() {
-            let Some(skipped) = record.last_skipped(member, &peer) else { continue };
+            let Some(skipped) = record.last_skipped(member, &peer, self.tracks_audiences) else {
+                continue;
+            };
             let matching: Vec<u64> =
                 match record.audience.as_ref().and_then(|audience| audience.prefixes.as_ref()) {
                     Some(own) => own.iter().copied().filter(|p| prefixes.contains(p)).collect(),

@@ -765,3 +765,14 @@ fn forgotten_routes_err_towards_failure_and_new_ones_do_not() {
     }
     assert_eq!(confirm(&mut c, "new"), []);
 }
+
+#[test]
+fn late_subscriber_may_have_missed_any_message_once_audiences_are_unknown() {
+    let mut ledger = ledger::Ledger::default();
+    let stream = ledger::Stream { route: 7, dest: None };
+    ledger.tick();
+    ledger.forget_audiences();
+    ledger.record_sent(stream, true);
+    assert!(ledger.record_late_topic(id(2), 7));
+    assert_eq!(ledger.record_late_prefixes(id(2), &[3].into()), [3].into());
+}

@@ -201,7 +201,8 @@ impl StoreStatus {
     fn fmt_availability(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (reachable, missing) = (self.names(true), self.names(false));
         let (count, target) = (self.reachable_voters(), self.target_voters);
-        if let Some(holder) = self.describe_silent_holder() {
+        let silent_holder = self.describe_silent_holder();
+        if let Some(holder) = silent_holder.as_ref().filter(|_| self.id.is_none()) {
             return write!(f, "no quorum: {holder}");
         }
         match self.availability {
@@ -240,6 +241,9 @@ impl StoreStatus {
                 self.write_storage_faults(f)?;
                 if !self.repairable_replicas().is_empty() || !self.stalled_replicas.is_empty() {
                     f.write_str("; a voter resumes by itself once its disk works")?;
+                }
+                if let Some(holder) = silent_holder {
+                    return write!(f, "; {holder}");
                 }
                 if !self.conflict.is_empty() {
                     // A recovery would make a second store serve.

@@ -276,6 +276,31 @@ fn silent_holder_is_named_and_prevents_a_recovery() {
 }
 
 #[test]
+fn silent_holder_prevents_an_automatic_recovery() {
+    simulate(async |net| {
+        let site = Site { net, config: keyed(Config::udp()) };
+        let builder = site.net.host("A").builder_with(site.config.clone());
+        let survivor = join(super::durable(builder).recover_after(secs(10))).await;
+        let mut paused = Server::start(&site, "B", 3, 2).await;
+        let lost = Server::start(&site, "C", 3, 1).await;
+        write(&survivor, 1, 1).await;
+        let id = status(&survivor).id;
+        let holder = paused.take_replica().await;
+        let addresses = holder.inspect().await.unwrap().physical;
+        holder.admin().block(addresses.iter().map(|(_, at)| *at));
+        lost.host.crash();
+        sleep(secs(30)).await;
+
+        let text = status(&survivor).to_string();
+        assert_eq!(status(&survivor).id, id, "{text}");
+        assert!(text.contains("(missing: B1, C1)") && text.contains("holds the lock"), "{text}");
+        holder.kill();
+        until(|| status(&survivor).is_ready).await;
+        assert_eq!(status(&survivor).state_losses, 0);
+    });
+}
+
+#[test]
 fn lost_hosts_still_call_for_a_recovery() {
     simulate_transports(async |site| {
         let servers = three_servers(&site).await;
@@ -315,6 +340,30 @@ async fn takeover_of_a_copied_directory_is_detected() {
     first.close().await.unwrap();
     until(|| role(&second) == StoreRole::Failed).await;
     assert_eq!(role(&holder), StoreRole::Voter);
+    second.close().await.unwrap();
+    holder.close().await.unwrap();
+}
+
+/// The first worker on the copy never records itself, so the second takes the original for its predecessor.
+#[cfg(unix)]
+#[tokio::test]
+async fn live_member_is_not_taken_for_a_predecessor_for_ever() {
+    let [original, copy] = ["listed-original", "listed-copy"].map(Directory::new);
+    let network = keyed(config(Kind::Tcp));
+    let holder = worker(&network, &original.0).join("test").await.unwrap();
+    write(&holder, 1, 1).await;
+    holder.close().await.unwrap();
+    for file in ["store.journal", "store.redb"] {
+        std::fs::copy(original.0.join(file), copy.0.join(file)).unwrap();
+    }
+    let holder = worker(&network, &original.0).join("test").await.unwrap();
+    std::fs::copy(original.0.join("store.lock"), copy.0.join("store.lock")).unwrap();
+    let first_worker = std::fs::File::open(copy.0.join("store.lock")).unwrap();
+    first_worker.lock().unwrap();
+
+    let second = worker(&network, &copy.0).join("test").await.unwrap();
+    first_worker.unlock().unwrap();
+    until(|| role(&second) == StoreRole::Failed).await;
     second.close().await.unwrap();
     holder.close().await.unwrap();
 }

@@ -293,16 +293,25 @@ impl ReplicatedMap {
         responses.retain(|r| {
             !matches!(r.status, Status::Left | Status::Failed(Failure::CoveredByState))
         });
-        let mut result = None;
+        let mut own_response = None;
         let mut missing = Vec::new();
+        let mut may_have_applied = false;
         for (member, response) in Responses::new(responses, operation, Ok) {
+            may_have_applied |= response.as_ref().err().is_none_or(|e| e.may_have_applied());
             if member == channel.address() {
-                result = Some(response?);
+                own_response = Some(response);
             } else if let Err(reason) = response {
                 missing.push((member, reason));
             }
         }
-        let Some(Reply::Value(result)) = result else { return Err(MapError::Uncertain) };
+        let result = match own_response {
+            Some(Ok(Reply::Value(result))) => result,
+            // This member's error must not claim that a change is safe to repeat if others have applied it.
+            Some(Err(error)) if error.may_have_applied() == may_have_applied => {
+                return Err(error.into());
+            }
+            Some(_) | None => return Err(MapError::Uncertain),
+        };
         if !missing.is_empty() {
             return Err(MapError::Unconfirmed { missing });
         }
