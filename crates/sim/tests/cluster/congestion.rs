@@ -146,10 +146,14 @@ fn jitter_and_reordering_do_not_reduce_the_rate() {
 fn congestion_is_detected_despite_jitter() {
     let jittery = |queue| Link { delay: MS, jitter: 2 * MS, ..Link::ethernet(100, queue) };
     // This queue is shorter than the jitter of a round trip, so only its overflows show it.
-    let mut c = group(1, jittery(32_000), &["A", "B", "C"]);
-    let took = transfer(&mut c, &["A"], &Outgoing::new(None, 1_000), 10 * MEGABYTE, "C")[0];
-    assert!(utilization(jittery(32_000), 10 * MEGABYTE, took) >= 0.5, "{took:?}");
-    assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+    // One transfer uses between 40 and 75 % of the link, depending on which packets are lost.
+    let used = [1, 2, 3, 4, 5, 6].map(|seed| {
+        let mut c = group(seed, jittery(32_000), &["A", "B", "C"]);
+        let took = transfer(&mut c, &["A"], &Outgoing::new(None, 1_000), 10 * MEGABYTE, "C")[0];
+        assert_eq!(check_amplification(c.history(), c.wire_bytes()), None);
+        utilization(jittery(32_000), 10 * MEGABYTE, took)
+    });
+    assert!(used.iter().sum::<f64>() / used.len() as f64 >= 0.55, "{used:?}");
 
     let mut c = group(1, jittery(1_000_000), &["A", "B", "C"]);
     transfer(&mut c, &["A"], &Outgoing::new(None, 10_000), 20 * MEGABYTE, "C");
