@@ -191,6 +191,8 @@ struct Assembly {
     route: Option<Route>,
     /// When a fragment of this large multicast last arrived a second time.
     repeated_at: Option<Time>,
+    /// Whether this unreliable message has got no fragment since the last check for expiry.
+    is_stalled: bool,
 }
 
 impl Assembler {
@@ -273,6 +275,7 @@ impl Assembler {
             return Err(DropReason::Malformed);
         }
         assembly.precedes_merge = self.merge_imminent;
+        assembly.is_stalled = false;
         let route = Route::of(src, &m).filter(|r| assembly.route.is_none_or(|o| !r.precedes(&o)));
         assembly.route = route.or(assembly.route);
         if f.frag == 0
@@ -404,6 +407,27 @@ impl Assembler {
                 core::mem::take(&mut assembly.precedes_merge)
                     && !assembly.route.is_some_and(&is_outdated)
             });
+        }
+    }
+
+    /// Returns whether an unreliable message may be incomplete.
+    pub(super) fn has_unreliable(&self) -> bool {
+        self.senders.values().any(|sender| !sender.unreliable.is_empty())
+    }
+
+    /// Discards the unreliable messages that have got no fragment since the last call.
+    #[cold]
+    pub(super) fn expire_unreliable(&mut self) {
+        for sender in self.senders.values_mut() {
+            for id in core::mem::take(&mut sender.unreliable) {
+                let Some(assembly) = sender.incomplete.get_mut(&id) else { continue };
+                if assembly.is_stalled {
+                    sender.discard(id, &mut self.freed);
+                } else {
+                    assembly.is_stalled = true;
+                    sender.unreliable.push_back(id);
+                }
+            }
         }
     }
 

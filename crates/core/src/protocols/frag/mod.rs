@@ -33,13 +33,18 @@ use crate::wire::Hints;
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, Mark,
     MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal,
-    SendToken, Spec, StateEvent, Traffic, wire,
+    SendToken, Spec, StateEvent, TimerKey, Traffic, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 pub(crate) use assemble::LARGE_REPETITION;
 use assemble::{Assembler, LastFragment, Route};
 use config::Variant;
+use core::time::Duration;
+
+const EXPIRY: TimerKey = TimerKey(0);
+/// An unreliable message is discarded if it gets no fragment during one such interval, as IP does.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The path MTU never reduces fragments below this many bytes. Headers that leave less space than
 /// this rely on IP fragmentation.
@@ -104,6 +109,12 @@ impl Frag2 {
         let headers = if headers.is_empty() { 0 } else { wire::Encode::encoded_len(headers) };
         let fitting = group.packet_payload.saturating_sub(self.wrapping_overhead + headers);
         self.frag_size.min(fitting.max(MIN_PATH_FRAGMENT))
+    }
+
+    fn schedule_expiry(&self, cx: &mut Cx<'_>) {
+        if self.assembler.has_unreliable() {
+            cx.arm_if_idle(EXPIRY, cx.now + EXPIRY_INTERVAL);
+        }
     }
 
     /// Sends the fragments of `whole` with the message id `id` as a run, if it allows that. Returns
@@ -362,6 +373,13 @@ impl Protocol for Frag2 {
         self.assembler.discard_uncompletable(arrived);
         self.assembler.discard_interrupted(interrupted);
         self.return_credit(cx);
+        self.schedule_expiry(cx);
+    }
+
+    fn on_timer(&mut self, _: TimerKey, cx: &mut Cx<'_>) {
+        self.assembler.expire_unreliable();
+        self.return_credit(cx);
+        self.schedule_expiry(cx);
     }
 
     fn on_consumed(&mut self, consumed: &Consumed, cx: &mut Cx<'_>) {

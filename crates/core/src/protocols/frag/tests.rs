@@ -513,6 +513,21 @@ fn deadline_applies_only_before_admission() {
 }
 
 #[test]
+fn unreliable_message_expires_unless_its_fragments_keep_arriving() {
+    for (gap, delivered) in [(25, 1), (61, 0)] {
+        let mut s = TestStack::new(1, [frag2(100)].into());
+        s.install(view(1, &[1, 2]));
+        let large = wire::Message::multicast(Body::bytes(pattern(550)));
+        let unreliable = large.with_flags(Flags::NO_RELIABILITY);
+        for fragment in split::fragments(Variant::Frag2, unreliable, 1, 100) {
+            s.arrive(2, fragment);
+            s.run(Duration::from_secs(gap));
+        }
+        assert_eq!(s.delivered().len(), delivered);
+    }
+}
+
+#[test]
 fn incomplete_unreliable_messages_do_not_block_others() {
     let mut s = TestStack::new(1, [frag2(100)].into());
     s.install(view(1, &[1, 2]));
