@@ -84,6 +84,7 @@ impl TestNet {
             "TestNet needs tokio's paused clock: use #[tokio::test(start_paused = true)] or \
              TestNet::run"
         );
+        crate::types::names::isolate_thread();
         let network = Arc::new(Network::new(seed, origin));
         tokio::spawn(Arc::clone(&network).run());
         Self(network)

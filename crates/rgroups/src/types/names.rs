@@ -3,6 +3,7 @@
 //! Errors outlive their channel and hold only addresses, so the cache belongs to the process.
 
 use rgroups_core::VecMap;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,28 +14,59 @@ use crate::process::PerProcess;
 /// The number of names that are kept. Beyond it, the oldest is evicted.
 const CAPACITY: usize = 4_096;
 
+#[derive(Default)]
 struct Cache {
     names: VecMap<Address, Arc<str>>,
     /// The keys of `names`, oldest first.
     order: VecDeque<Address>,
 }
 
+impl Cache {
+    fn insert(&mut self, member: Address, name: &Arc<str>) {
+        if self.names.insert(member, Arc::clone(name)).is_none() {
+            self.order.push_back(member);
+        }
+        if self.order.len() > CAPACITY
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.names.remove(&oldest);
+        }
+    }
+}
+
 fn cache() -> MutexGuard<'static, Cache> {
-    static CACHE: PerProcess<Mutex<Cache>> =
-        PerProcess::new(|| Mutex::new(Cache { names: VecMap::new(), order: VecDeque::new() }));
+    static CACHE: PerProcess<Mutex<Cache>> = PerProcess::new(Mutex::default);
     CACHE.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+thread_local! {
+    /// The names on a thread that runs a simulated network. They take precedence, because networks with
+    /// one seed have the same addresses, and tests run them in parallel.
+    static SIMULATED: RefCell<Option<Cache>> = const { RefCell::new(None) };
+}
+
+/// Keeps the names that this thread learns apart from those of simulations on other threads.
+#[cfg(feature = "testing")]
+pub(crate) fn isolate_thread() {
+    SIMULATED.with_borrow_mut(|cache| {
+        cache.get_or_insert_default();
+    });
+}
+
 pub(crate) fn remember(member: Address, name: &Arc<str>) {
-    let mut cache = cache();
-    if cache.names.insert(member, Arc::clone(name)).is_none() {
-        cache.order.push_back(member);
-    }
-    if cache.order.len() > CAPACITY
-        && let Some(oldest) = cache.order.pop_front()
-    {
-        cache.names.remove(&oldest);
-    }
+    cache().insert(member, name);
+    // The thread may be exiting.
+    let _ = SIMULATED.try_with(|cache| {
+        if let Some(cache) = cache.borrow_mut().as_mut() {
+            cache.insert(member, name);
+        }
+    });
+}
+
+fn name_of(member: Address) -> Option<Arc<str>> {
+    let simulated =
+        SIMULATED.try_with(|cache| cache.borrow().as_ref()?.names.get(&member).cloned());
+    simulated.ok().flatten().or_else(|| cache().names.get(&member).cloned())
 }
 
 /// Displays a member's logical name, escaped, or its short address if the name is unknown.
@@ -42,8 +74,7 @@ pub(crate) struct Named(pub(crate) Address);
 
 impl fmt::Display for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = cache().names.get(&self.0).cloned();
-        match name {
+        match name_of(self.0) {
             Some(name) => name.escape_debug().fmt(f),
             None => self.0.fmt(f),
         }

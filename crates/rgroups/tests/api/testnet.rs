@@ -208,3 +208,20 @@ fn tcp_group_recovers_from_a_partition_and_a_crash_deterministically() {
     };
     assert_eq!(TestNet::run(3, scenario), TestNet::run(3, scenario));
 }
+
+#[test]
+fn networks_with_one_seed_keep_their_own_names_in_errors() {
+    async fn departed_member(net: &TestNet, name: &str) -> rgroups::Address {
+        let member = net.host("host").builder().name(name).join("test").await.unwrap();
+        let address = member.address();
+        member.close().await.unwrap();
+        address
+    }
+    TestNet::run(1, async |net| {
+        let address = departed_member(&net, "first").await;
+        let other = || TestNet::run(1, async |net| departed_member(&net, "second").await);
+        assert_eq!(std::thread::spawn(other).join().unwrap(), address);
+        let text = rgroups::SendError::NotMember(address).to_string();
+        assert!(text.contains("first is not"), "{text}");
+    });
+}

@@ -131,6 +131,7 @@ fn discovery_finds_members_with_another_id() {
     let changed = Config::from_xml(&changed.stack().to_xml()).unwrap();
     let join = |config| rgroups::block_on(rgroups::Channel::builder(config).join("ids")).unwrap();
     let (a, other) = (join(changed.clone()), join(default));
-    assert_eq!((size(&a), size(&other)), (2, 2));
+    // The coordinator may publish the view to its application after the joiner has.
+    assert_eq!(other.view().members(), [a.address(), other.address()]);
     assert!(join(changed).view().contains(a.address()));
 }

@@ -596,3 +596,44 @@ fn after_multicasts_priority_follows_bundled_multicasts_over_tcp() {
         assert_eq!((frames.len(), unicast), (2, Some(expected)), "{priority:?}");
     }
 }
+
+/// A layer that sends each message with this priority.
+#[derive(Debug)]
+struct WithPriority(Priority);
+
+impl Protocol for WithPriority {
+    fn spec(&self) -> Spec {
+        Probe(Arc::default()).spec()
+    }
+
+    fn on_command(&mut self, command: Command, cx: &mut Cx<'_>) {
+        if let Command::Send(request) = command {
+            cx.send_down(Message { priority: self.0, ..request.message.into() });
+        }
+    }
+}
+
+#[test]
+fn only_bursts_of_data_are_padded() {
+    let (local, peer) = (id(1), crate::testing::cluster::rgroups_uuid(2));
+    for priority in [Priority::Data, Priority::Interactive, Priority::Bulk] {
+        let layers: [Box<dyn Protocol>; 2] =
+            [Box::new(Transport::new(UdpConfig::default())), Box::new(WithPriority(priority))];
+        let env = Env { local, name: "M1".into(), physical: at(1), seed: 1, tracing: true };
+        let mut stack = Stack::new(layers.into(), env);
+        stack.inner.group.socket.datagram_size = Some(1_472);
+        stack.submit(Time::ZERO, Command::Connect { cluster: Bytes::from_static(CLUSTER) });
+        stack.inject_change(GroupChange::Learn { member: peer, name: None, physical: Some(at(2)) });
+        let view = Arc::new(crate::View::new(1, local, [local, peer]));
+        stack.inject_change(GroupChange::View(Some(Arc::clone(&view))));
+        let installed = MembershipEvent::View(ViewChange::new(None, view, local));
+        stack.inject_event(Time::ZERO, 1, Dir::Down, Event::Membership(installed));
+
+        let mut transport = TestTransport { stack, now: Time::ZERO, events: Arc::default() };
+        for _ in 0..12 {
+            transport.send(wire::Message::unicast(peer, Body::bytes(alloc::vec![0; 900])));
+        }
+        let is_padded = transport.frames().iter().any(|frame| frame.padding_limit.is_some());
+        assert_eq!(is_padded, priority == Priority::Data, "{priority:?}");
+    }
+}

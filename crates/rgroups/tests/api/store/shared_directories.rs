@@ -249,9 +249,7 @@ fn full_disk_at_a_takeover_is_reported_and_overcome() {
 /// A holder that nobody hears looks like one whose process is suspended.
 #[test]
 fn silent_holder_is_named_and_prevents_a_recovery() {
-    // Names are looked up by address in the whole process, and tests with one seed have the same addresses.
-    const UNIQUE_SEED: u64 = 7_301_229;
-    TestNet::run(UNIQUE_SEED, async |net| {
+    simulate(async |net| {
         let site = Site { net, config: keyed(Config::udp()) };
         let client = site.client().await;
         let mut server = Server::start(&site, "A", 1, 2).await;

@@ -357,7 +357,8 @@ impl Paths {
     }
 
     /// Returns the length up to which a data packet may be padded. Padding spends capacity of the network
-    /// to save CPU time, so it applies only to long bursts on paths without congestion.
+    /// to save CPU time, so it applies only to long bursts on paths without congestion. Interactive and bulk
+    /// streams have chunks of one length, so padding them up to an occasional bundle would gain little.
     fn padding_limit(
         &mut self,
         dest: Option<Uuid>,
@@ -370,6 +371,7 @@ impl Paths {
             && now >= self.congested_until
             && !self.has_jgroups_receiver
             && dest.is_none_or(|member| cx.is_member(member))
+            && !packet.is_interactive_or_bulk()
             && packet.can_be_padded();
         is_padded.then_some(limit)
     }
