@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn window_is_reduced_once_per_round_trip() {
         let mut cubic = Cubic::new(1_000);
-        cubic.on_ack(968_000, RTT, true, Time::ZERO);
+        cubic.on_ack(1_000_000 - INITIAL_WINDOW, RTT, true, Time::ZERO);
         assert!(cubic.on_congestion(Time::ZERO, u64::MAX, Time::ZERO + RTT));
         assert!(!cubic.on_congestion(Time::ZERO + RTT / 2, u64::MAX, Time::ZERO + RTT * 2));
         assert_eq!(cubic.window(), 500_000);
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn window_returns_to_its_plateau_after_k_seconds() {
         let mut cubic = Cubic::new(1_000);
-        cubic.on_ack(968_000, RTT, true, Time::ZERO);
+        cubic.on_ack(1_000_000 - INITIAL_WINDOW, RTT, true, Time::ZERO);
         cubic.on_congestion(Time::ZERO, u64::MAX, Time::ZERO);
         // K = cbrt((700 - 500) / 0.4) = 7.9 s.
         for round in 1..=158 {
