@@ -368,21 +368,27 @@ impl Ledger {
         self.records.entry(stream).or_insert_with(|| untracked_record(&self.forgotten, stream))
     }
 
-    /// Forgets a quarter of the streams. Those with a failure go last, because it would spread to others.
+    /// Forgets about a quarter of the streams. Those with a failure go last, because it would spread to others.
     #[cold]
     fn forget_streams(&mut self) {
-        let mut streams = Vec::with_capacity(self.records.len());
-        for (stream, record) in &self.records {
+        // A list of all streams would take megabytes each time, and fragment the heap.
+        const SAMPLE_SIZE: usize = 1_024;
+        let rank = |stream: &Stream, record: &Record| {
             let has_failure = record.incidents.iter().any(|i| i.cause == Cause::Failed);
-            streams.push((has_failure, record.last_sent, *stream));
-        }
-        let (oldest, ..) = streams.select_nth_unstable(MAX_STREAMS / 4);
+            (has_failure, record.last_sent, *stream)
+        };
+        let sample = self.records.iter().step_by(MAX_STREAMS.div_ceil(SAMPLE_SIZE));
+        let mut ranks: Vec<_> = sample.map(|(stream, record)| rank(stream, record)).collect();
+        let quartile = ranks.len() / 4;
+        let (_, &mut first_kept, _) = ranks.select_nth_unstable(quartile);
         let forgotten = self.forgotten.get_or_insert_default();
-        for (.., stream) in oldest {
-            if let Some(record) = self.records.remove(stream) {
-                forgotten.insert(*stream, &record);
+        self.records.retain(|stream, record| {
+            let is_kept = rank(stream, record) >= first_kept;
+            if !is_kept {
+                forgotten.insert(*stream, record);
             }
-        }
+            is_kept
+        });
         self.latest = None;
     }
 
