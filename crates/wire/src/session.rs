@@ -4,6 +4,7 @@
 //! Each frame is a reliable unicast with a [`SessionFrame`] in its envelope. Its [`FrameKind`] determines
 //! the payload. Integers in payloads are big-endian.
 
+use crate::Uuid;
 use crate::route::RouteFrame;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
@@ -57,11 +58,14 @@ pub enum FrameKind {
     },
     /// [Hashes](read_hashes) of the routes that the sender wanted when the session began.
     Snapshot {
-        /// Whether the snapshot is complete with this frame.
-        is_last: bool,
+        /// In the last frame of the snapshot, the version of the sender's table. Otherwise `None`.
+        version: Option<u64>,
     },
     /// [Hashes](read_hashes) of routes that the sender wants from now on.
-    Subscribe,
+    Subscribe {
+        /// In the last frame of a change, the version of the sender's table. Otherwise `None`.
+        version: Option<u64>,
+    },
     /// [Hashes](read_hashes) of routes that the sender no longer wants.
     Unsubscribe,
     /// Consecutive [messages](read_chunk) of one route.
@@ -90,6 +94,24 @@ pub enum FrameKind {
         /// The route.
         #[serde(with = "postcard::fixint::be")]
         route: RouteHash,
+    },
+    /// Requests the receiver's copy of the table of a third member. It has no payload.
+    Borrow {
+        /// The member whose table is wanted.
+        owner: Uuid,
+    },
+    /// Answers [`FrameKind::Borrow`] with the [hashes](read_hashes) of the routes that a member wants.
+    Lend {
+        /// The member whose table this is.
+        owner: Uuid,
+        /// In the last frame of the table, its version. Otherwise `None`.
+        version: Option<u64>,
+    },
+    /// The sender uses another member's copy of the receiver's table until it has the snapshot. It has no
+    /// payload.
+    Borrowed {
+        /// The version of that copy.
+        version: u64,
     },
 }
 

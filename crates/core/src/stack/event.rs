@@ -235,6 +235,15 @@ pub enum FlushEvent {
     ViewMissingAt(Vec<Uuid>),
 }
 
+/// The body of [`AckEvent::Unsubscribed`].
+#[derive(Clone, Debug)]
+pub struct Unsubscribed {
+    /// The member.
+    pub peer: Uuid,
+    /// The hashes of the topics.
+    pub topics: alloc::collections::BTreeSet<RouteHash>,
+}
+
 /// Synchronous sends and their acknowledgements.
 #[derive(Clone, Debug)]
 pub enum AckEvent {
@@ -243,6 +252,8 @@ pub enum AckEvent {
     ConfirmDirect,
     /// Up, from ROUTES to RSVP: messages of a direct topic have been admitted.
     Addressed(alloc::boxed::Box<Addressed>),
+    /// Up, from ROUTES to RSVP: a silent member has been sent topics to which it does not subscribe.
+    Unsubscribed(alloc::boxed::Box<Unsubscribed>),
     /// Up, from ROUTES to RSVP: the session with a member was replaced. Neither the direct messages that it
     /// has not acknowledged nor their acknowledgements need arrive.
     SessionReset {

@@ -3,7 +3,6 @@
 //! Errors outlive their channel and hold only addresses, so the cache belongs to the process.
 
 use rgroups_core::VecMap;
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,10 +38,11 @@ fn cache() -> MutexGuard<'static, Cache> {
     CACHE.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+#[cfg(feature = "testing")]
 thread_local! {
     /// The names on a thread that runs a simulated network. They take precedence, because networks with
     /// one seed have the same addresses, and tests run them in parallel.
-    static SIMULATED: RefCell<Option<Cache>> = const { RefCell::new(None) };
+    static SIMULATED: std::cell::RefCell<Option<Cache>> = const { std::cell::RefCell::new(None) };
 }
 
 /// Keeps the names that this thread learns apart from those of simulations on other threads.
@@ -53,20 +53,24 @@ pub(crate) fn isolate_thread() {
     });
 }
 
+/// Applies `action` to the cache of this thread, if it runs a simulation and is not exiting.
+#[cfg(feature = "testing")]
+fn with_simulated<T>(action: impl FnOnce(&mut Cache) -> T) -> Option<T> {
+    SIMULATED.try_with(|cache| cache.borrow_mut().as_mut().map(action)).ok().flatten()
+}
+
 pub(crate) fn remember(member: Address, name: &Arc<str>) {
     cache().insert(member, name);
-    // The thread may be exiting.
-    let _ = SIMULATED.try_with(|cache| {
-        if let Some(cache) = cache.borrow_mut().as_mut() {
-            cache.insert(member, name);
-        }
-    });
+    #[cfg(feature = "testing")]
+    with_simulated(|cache| cache.insert(member, name));
 }
 
 fn name_of(member: Address) -> Option<Arc<str>> {
-    let simulated =
-        SIMULATED.try_with(|cache| cache.borrow().as_ref()?.names.get(&member).cloned());
-    simulated.ok().flatten().or_else(|| cache().names.get(&member).cloned())
+    #[cfg(feature = "testing")]
+    if let Some(name) = with_simulated(|cache| cache.names.get(&member).cloned()).flatten() {
+        return Some(name);
+    }
+    cache().names.get(&member).cloned()
 }
 
 /// Displays a member's logical name, escaped, or its short address if the name is unknown.

@@ -265,23 +265,40 @@ fn last_hosts_keep_their_idle_shards_for_the_running_handlers() {
     }
 }
 
+/// Three hosts that are voters. A has left, so the leave of B ends the majority.
+struct LastMajority {
+    database: Database,
+    hosts: Vec<Channel>,
+    clients: Clients,
+    /// A shard of C, which the test keeps busy.
+    busy: u32,
+    _caller: Channel,
+}
+
+impl LastMajority {
+    async fn start(net: &TestNet, config: &Config) -> Self {
+        let (database, mut hosts) = (Database::default(), Vec::new());
+        let builder = |name| with_key(net.host(name).builder_with(config.clone()));
+        let (_caller, clients) = start_caller(builder("caller").store_client()).await;
+        for name in ["A", "B", "C"] {
+            hosts.push(join(database.add_host(0, builder(name).voters(3).data_dir("d"))).await);
+        }
+        sleep(LEASE * 3).await;
+        assert_eq!(hosts[0].shutdown(secs(20)).await, Ok(()));
+        sleep(secs(2)).await;
+        let owners = database.lock().owners.clone();
+        let (&(_, busy), _) = owners.iter().find(|(_, owner)| *owner == "C").expect("a shard");
+        Self { database, hosts, clients, busy, _caller }
+    }
+}
+
 #[test]
 fn hosts_keep_their_idle_shards_when_the_store_is_about_to_stop() {
     for config in [Config::tcp([]), Config::udp()] {
         simulate(async |net| {
             net.set_link_rate(Some(10_000_000));
-            let (database, mut hosts) = (Database::default(), Vec::new());
-            let builder = |name| with_key(net.host(name).builder_with(config.clone()));
-            let (_caller, clients) = start_caller(builder("caller").store_client()).await;
-            for name in ["A", "B", "C"] {
-                hosts.push(join(database.add_host(0, builder(name).voters(3).data_dir("d"))).await);
-            }
-            sleep(LEASE * 3).await;
-            assert_eq!(hosts[0].shutdown(secs(20)).await, Ok(()));
-            sleep(secs(2)).await;
-            // The leave of B ends the majority, while one shard of C is busy.
-            let owners = database.lock().owners.clone();
-            let (&(_, busy), _) = owners.iter().find(|(_, owner)| *owner == "C").expect("a shard");
+            let LastMajority { database, hosts, clients, busy, _caller } =
+                LastMajority::start(&net, &config).await;
             let calls = (0..COUNT).filter(|index| *index != busy).map(async |index| {
                 let first = Hop { millis: 1_500, ..hop(0, busy, index as usize, Via::OwnTask) };
                 clients.call(&[first, hop(0, index, 0, Via::OwnTask)], CALL_TIMEOUT).await
@@ -298,17 +315,8 @@ fn hosts_keep_their_idle_shards_when_the_store_is_about_to_stop() {
 #[test]
 fn shard_that_is_never_idle_is_saved_when_the_store_is_about_to_stop() {
     simulate(async |net| {
-        let (database, mut hosts) = (Database::default(), Vec::new());
-        let builder = |name| with_key(net.host(name).builder_with(Config::tcp([])));
-        let (_caller, clients) = start_caller(builder("caller").store_client()).await;
-        for name in ["A", "B", "C"] {
-            hosts.push(join(database.add_host(0, builder(name).voters(3).data_dir("d"))).await);
-        }
-        sleep(LEASE * 3).await;
-        assert_eq!(hosts[0].shutdown(secs(20)).await, Ok(()));
-        sleep(secs(2)).await;
-        let owners = database.lock().owners.clone();
-        let (&(_, busy), _) = owners.iter().find(|(_, owner)| *owner == "C").expect("a shard");
+        let LastMajority { database, hosts, clients, busy, _caller } =
+            LastMajority::start(&net, &Config::tcp([])).await;
         let call_forever = async |number: u32| {
             let hop = |n| hop(0, busy, (number * 2 + n) as usize, Via::OtherTask);
             sleep(ms(130) * number).await;

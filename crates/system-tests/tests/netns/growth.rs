@@ -15,6 +15,7 @@ use rgroups::{Channel, ChannelBuilder, CloseError, Config, Map};
 use rgroups_test_support::{Proc, TIMEOUT, duration_or};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,8 @@ const GROUP: &str = "growth";
 const INSTANCES: usize = 3;
 const VISITOR_HOST: usize = 4;
 const VISITORS_PER_HOUR: u32 = 10_000;
-/// The maximum number of visitors that run at the same time.
+/// The number of visitors that start together. If they overlapped only by chance, the peak of the descriptors
+/// would depend on the load of the machine.
 const CONCURRENT_VISITORS: u32 = 4;
 /// One in this many visitors is killed while it holds a lock and a map entry.
 const KILL_EVERY: u32 = 25;
@@ -36,6 +38,8 @@ const OPERATION_INTERVAL: Duration = Duration::from_millis(50);
 /// The topics without subscribers that one operation publishes on. With these, an instance uses 100 new
 /// names per second, and fills its table of 131,072 routes in 22 minutes.
 const UNHEARD_TOPICS: u32 = 4;
+/// Shorter than a visit, so that the samples include the connections of the visitors.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 const MIN_DURATION_FOR_TREND: Duration = Duration::from_secs(60 * 60);
 const MAX_GROWTH_PERCENT: u64 = 5;
 /// The share of a workload's operations that may fail. The killed visitors cause a few failures.
@@ -69,6 +73,7 @@ impl Workload {
                 let topic = channel.topic::<String>(&format!("room/{name}"));
                 let mut subscription = topic.subscribe().await;
                 topic.publish(&"x".repeat(500)).await?;
+                // The subscription ends without consuming the message, so the topic has a failure to remember.
                 while !matches!(subscription.next().await, Some(Item::Message(_)) | None) {}
                 for index in 0..UNHEARD_TOPICS {
                     let unheard = channel.topic::<u64>(&format!("unheard/{name}/{index}"));
@@ -188,20 +193,22 @@ fn measure(instance: &Proc, data_dir: &Path) -> Usage {
     [memory, descriptors, size_of_directory(data_dir) / 1000]
 }
 
-/// Returns the total length of the files below `path`. Files may disappear meanwhile.
+/// Returns the disk space that the files below `path` occupy, as `du` does. Files may disappear meanwhile.
+///
+/// The length of the database says little, because redb extends its file by a hole of the same size.
 fn size_of_directory(path: &Path) -> u64 {
     let mut total = 0;
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => total += size_of_directory(&entry.path()),
-            Ok(metadata) => total += metadata.len(),
+            Ok(metadata) => total += metadata.blocks() * 512,
             Err(_) => {}
         }
     }
     total
 }
 
-/// Samples each instance once a second, and returns its peaks in each third of the run.
+/// Samples each instance, and returns its peaks in each third of the run.
 fn record_peaks(instances: &[Proc], data_dirs: &[PathBuf], duration: Duration) -> Vec<[Usage; 3]> {
     let began = Instant::now();
     let mut peaks = vec![[Usage::default(); 3]; instances.len()];
@@ -219,7 +226,7 @@ fn record_peaks(instances: &[Proc], data_dirs: &[PathBuf], duration: Duration) -
             println!("{:.0?}: {RESOURCES:?} = {samples:?}", began.elapsed());
             next_report += Duration::from_secs(60);
         }
-        std::thread::sleep(Duration::from_secs(1));
+        std::thread::sleep(SAMPLE_INTERVAL);
     }
     peaks
 }
@@ -259,7 +266,7 @@ fn resources_level_off_under_churn() {
             let (world, visits) = (&world, &visits);
             scope.spawn(move || {
                 for number in (first..planned_visits).step_by(CONCURRENT_VISITORS as usize) {
-                    let due = visitor_interval * number;
+                    let due = visitor_interval * (number - first);
                     std::thread::sleep(due.saturating_sub(began.elapsed()));
                     if began.elapsed() > duration + TIMEOUT {
                         break;

@@ -14,10 +14,12 @@ pub(crate) fn extension(kind: FrameKind) -> Extension {
 fn every_kind_of_frame_matches_its_vector() {
     let label = |window, scope| Label { window, scope };
     let unicast = label(NO_WINDOW, Scope::Unicast);
-    let vectors: [(FrameKind, &[u8]); 11] = [
+    let owner = rgroups_wire::Uuid::new(0x0102, 0x0304);
+    let vectors: [(FrameKind, &[u8]); 15] = [
         (FrameKind::Open { has_lost_messages: true }, &[0, 1]),
-        (FrameKind::Snapshot { is_last: true }, &[1, 1]),
-        (FrameKind::Subscribe, &[2]),
+        (FrameKind::Snapshot { version: Some(129) }, &[1, 1, 0x81, 1]),
+        (FrameKind::Subscribe { version: Some(5) }, &[2, 1, 5]),
+        (FrameKind::Subscribe { version: None }, &[2, 0]),
         (FrameKind::Unsubscribe, &[3]),
         (
             FrameKind::Chunk(label(ROUTE, Scope::Subscribers { position: 129 })),
@@ -32,6 +34,12 @@ fn every_kind_of_frame_matches_its_vector() {
         (FrameKind::Report { received: 129 }, &[7, 0x81, 1]),
         (FrameKind::Blocked, &[8]),
         (FrameKind::Abandon { route: ROUTE }, &[9, 1, 2, 3, 4, 5, 6, 7, 8]),
+        (FrameKind::Borrow { owner }, &[10, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 3, 4]),
+        (
+            FrameKind::Lend { owner, version: Some(5) },
+            &[11, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 3, 4, 1, 5],
+        ),
+        (FrameKind::Borrowed { version: 129 }, &[12, 0x81, 1]),
     ];
     for (kind, fields) in vectors {
         let contents = [&[1, 0x31, 7, 1, 0xac, 2], fields].concat();

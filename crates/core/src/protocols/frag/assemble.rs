@@ -52,6 +52,8 @@ pub(super) struct Assembler {
     /// Out-of-band messages whose last fragment has arrived, by sender and id. Earlier fragments,
     /// or repeated ones, may still follow.
     last_fragments: BTreeMap<(Uuid, i64), LastFragment>,
+    /// Whether an unreliable message may be incomplete.
+    pub(super) has_unreliable: bool,
     /// Whether other members may have installed a merged view that this member has not.
     pub(super) merge_imminent: bool,
     /// The reassembled multicasts that SEQUENCER, above this layer, may still hold.
@@ -259,6 +261,7 @@ impl Assembler {
             }
             if m.has(Flags::NO_RELIABILITY) {
                 sender.track_unreliable(f.id, &mut self.freed);
+                self.has_unreliable = true;
             }
             if sender.incomplete.len() >= MAX_INCOMPLETE {
                 return Err(DropReason::OverLimit);
@@ -410,14 +413,10 @@ impl Assembler {
         }
     }
 
-    /// Returns whether an unreliable message may be incomplete.
-    pub(super) fn has_unreliable(&self) -> bool {
-        self.senders.values().any(|sender| !sender.unreliable.is_empty())
-    }
-
     /// Discards the unreliable messages that have got no fragment since the last call.
     #[cold]
     pub(super) fn expire_unreliable(&mut self) {
+        self.has_unreliable = false;
         for sender in self.senders.values_mut() {
             for id in core::mem::take(&mut sender.unreliable) {
                 let Some(assembly) = sender.incomplete.get_mut(&id) else { continue };
@@ -426,6 +425,7 @@ impl Assembler {
                 } else {
                     assembly.is_stalled = true;
                     sender.unreliable.push_back(id);
+                    self.has_unreliable = true;
                 }
             }
         }

@@ -112,7 +112,7 @@ impl Frag2 {
     }
 
     fn schedule_expiry(&self, cx: &mut Cx<'_>) {
-        if self.assembler.has_unreliable() {
+        if self.assembler.has_unreliable {
             cx.arm_if_idle(EXPIRY, cx.now + EXPIRY_INTERVAL);
         }
     }

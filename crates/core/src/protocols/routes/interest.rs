@@ -48,7 +48,9 @@ pub(super) struct OwnInterest {
     /// The last version that was announced. The first is 1.
     version: u64,
     newest_entry_version: u64,
-    /// The routes whose entry has been added or removed since.
+    /// The latest version for which a subscribe has completed.
+    pub(super) promised_version: u64,
+    /// The routes whose entry has been added or removed since `version`.
     changed: BTreeSet<RouteHash>,
     next_announcement: Time,
     /// When the copies of all earlier announcements would have left at the sustained rate.
@@ -65,6 +67,7 @@ impl Default for OwnInterest {
             entries: BTreeMap::new(),
             version: 1,
             newest_entry_version: 0,
+            promised_version: 0,
             changed: BTreeSet::new(),
             next_announcement: Time::ZERO,
             paced_until: Time::ZERO,
@@ -167,12 +170,14 @@ pub(super) struct Entries {
     hashes: Arc<BTreeSet<RouteHash>>,
     /// Whether `hashes` contains [`HAS_PREFIXES`].
     has_prefixes: bool,
+    /// The latest version of the peer's interest whose additions they include.
+    pub(super) version: u64,
 }
 
 impl Entries {
     /// Returns the most specific entry that matches `topic`.
     #[inline]
-    fn entry_for(&self, topic: &Target) -> Option<RouteHash> {
+    pub(super) fn entry_for(&self, topic: &Target) -> Option<RouteHash> {
         if self.hashes.contains(&topic.route) {
             return Some(topic.route);
         }
@@ -181,13 +186,31 @@ impl Entries {
         }
         topic.prefixes.iter().copied().find(|prefix| self.hashes.contains(prefix))
     }
+
+    /// Adds the hashes of a frame. `version` is set if the frame completes one.
+    pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>, version: Option<u64>) {
+        Arc::make_mut(&mut self.hashes).extend(added);
+        self.has_prefixes = self.hashes.contains(&HAS_PREFIXES);
+        self.version = self.version.max(version.unwrap_or(0));
+    }
+
+    pub(super) fn exceeds_limit(&self) -> bool {
+        self.hashes.len() > MAX_PEER_ENTRIES
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        write_hashes(self.hashes.iter().copied())
+    }
 }
 
 /// The copy of a peer's table.
 #[derive(Clone, Debug)]
 pub(super) enum PeerInterest {
-    /// Its snapshot has not ended, so it may want any route.
-    Incomplete(Entries),
+    /// Its snapshot has not ended, so it may want any route, unless a table is [borrowed](super::borrowing).
+    Incomplete {
+        declared: Entries,
+        borrowed: Option<Entries>,
+    },
     Complete(Entries),
     /// Its table has exceeded [`MAX_PEER_ENTRIES`].
     Everything,
@@ -195,7 +218,7 @@ pub(super) enum PeerInterest {
 
 impl Default for PeerInterest {
     fn default() -> Self {
-        Self::Incomplete(Entries::default())
+        Self::Incomplete { declared: Entries::default(), borrowed: None }
     }
 }
 
@@ -204,37 +227,50 @@ impl PeerInterest {
     #[inline]
     pub(super) fn entry_for(&self, topic: &Target) -> Option<RouteHash> {
         match self {
-            Self::Complete(routes) if !topic.is_opaque() => routes.entry_for(topic),
+            Self::Complete(routes) | Self::Incomplete { borrowed: Some(routes), .. }
+                if !topic.is_opaque() =>
+            {
+                routes.entry_for(topic)
+            }
             _ => Some(topic.route),
+        }
+    }
+
+    /// Returns the entries that the peer itself has sent.
+    fn declared(&self) -> Option<&Entries> {
+        match self {
+            Self::Incomplete { declared, .. } | Self::Complete(declared) => Some(declared),
+            Self::Everything => None,
+        }
+    }
+
+    fn declared_mut(&mut self) -> Option<&mut Entries> {
+        match self {
+            Self::Incomplete { declared, .. } | Self::Complete(declared) => Some(declared),
+            Self::Everything => None,
         }
     }
 
     /// Returns whether the peer has declared that it wants a topic.
     pub(super) fn has_declared(&self, topic: &Target) -> bool {
-        match self {
-            Self::Incomplete(routes) | Self::Complete(routes) => routes.entry_for(topic).is_some(),
-            Self::Everything => true,
-        }
+        self.declared().is_none_or(|routes| routes.entry_for(topic).is_some())
     }
 
     pub(super) fn len(&self) -> usize {
-        match self {
-            Self::Incomplete(routes) | Self::Complete(routes) => routes.hashes.len(),
-            Self::Everything => 0,
-        }
+        self.declared().map_or(0, |routes| routes.hashes.len())
     }
 
-    pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>) {
-        let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
-        Arc::make_mut(&mut routes.hashes).extend(added);
-        routes.has_prefixes = routes.hashes.contains(&HAS_PREFIXES);
-        if routes.hashes.len() > MAX_PEER_ENTRIES {
+    /// See [`Entries::add`].
+    pub(super) fn add(&mut self, added: impl Iterator<Item = RouteHash>, version: Option<u64>) {
+        let Some(routes) = self.declared_mut() else { return };
+        routes.add(added, version);
+        if routes.exceeds_limit() {
             *self = Self::Everything;
         }
     }
 
     pub(super) fn remove(&mut self, removed: impl Iterator<Item = RouteHash>) {
-        let (Self::Incomplete(routes) | Self::Complete(routes)) = self else { return };
+        let Some(routes) = self.declared_mut() else { return };
         for route in removed {
             Arc::make_mut(&mut routes.hashes).remove(&route);
         }
@@ -242,12 +278,17 @@ impl PeerInterest {
     }
 
     pub(super) fn is_incomplete(&self) -> bool {
-        matches!(self, Self::Incomplete(_))
+        matches!(self, Self::Incomplete { .. })
+    }
+
+    /// Returns whether the table is neither complete nor borrowed.
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self, Self::Incomplete { borrowed: None, .. })
     }
 
     pub(super) fn complete(&mut self) {
-        if let Self::Incomplete(routes) = self {
-            *self = Self::Complete(core::mem::take(routes));
+        if let Self::Incomplete { declared, .. } = self {
+            *self = Self::Complete(core::mem::take(declared));
         }
     }
 }

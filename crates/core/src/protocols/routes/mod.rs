@@ -5,7 +5,8 @@
 //! replaces fragmentation and flow control for it. The receivers pass it up without a seqno.
 //!
 //! - `session` has the state that this member keeps for each peer.
-//! - `interest` and `subscribing` tell the peers which topics this member wants.
+//! - `interest` and `subscribing` tell the peers which topics this member wants. `borrowing`
+//!   gets those of a silent peer from a third member.
 //! - `publishing` admits messages by their `target` and the `windows`. The others are `waiting` on the
 //!   `wait_list`, and `stalls` handles the windows that stay full. `congestion` sheds late requests.
 //! - The `scheduler` lets the routes take turns, and releases frames up to the `queue_limit`.
@@ -18,6 +19,7 @@
 
 mod abandoning;
 mod accounts;
+mod borrowing;
 mod congestion;
 mod fan_out;
 mod interest;
@@ -155,7 +157,7 @@ const HEADER_LEN: usize = 64;
 const SEND: TimerKey = TimerKey(0);
 /// Timer for the reports that no sender is likely to wait for.
 const REPORT: TimerKey = TimerKey(1);
-/// Timer for the [pings](Session::ping_if_overdue), and for the [stalls].
+/// Timer for the [pings](Session::ping_if_overdue), the [stalls] and the [borrowing] of tables.
 const CHECK: TimerKey = TimerKey(2);
 /// Timer for the next change of this member's interest.
 const ANNOUNCE: TimerKey = TimerKey(3);
@@ -234,6 +236,7 @@ struct Counters {
     /// How often a blocked stream was examined.
     admission_checks: u64,
     resets: u64,
+    borrowed_tables: u64,
     /// The chunks of replies, and the large replies, that were discarded at their deadline or cancellation.
     expired_replies: u64,
     shed_requests: u64,
@@ -251,7 +254,7 @@ impl Routes {
     #[cold]
     fn open_session(&mut self, peer: Uuid, id: SessionId, is_reunited: bool, cx: &mut Cx<'_>) {
         self.close_chunk();
-        let mut session = Session::new(id, self.config.max_credits.0, &mut self.interest);
+        let mut session = Session::new(id, self.config.max_credits.0, &mut self.interest, cx.now);
         session.has_lost_messages = is_reunited;
         session.may_lack_messages = is_reunited;
         if let Some(previous) = self.sessions.remove(&peer) {
@@ -520,6 +523,7 @@ impl Protocol for Routes {
                     self.may_admit = true;
                     self.send(cx);
                 }
+                self.request_tables(cx);
                 self.check_stalls(cx);
             }
             ANNOUNCE => self.announce(cx),
@@ -586,6 +590,7 @@ impl Protocol for Routes {
         out("session_resets", self.counters.resets);
         out("own_entries", self.interest.len() as u64);
         out("peer_entries", sum(|session| session.interest.len() as u64));
+        out("borrowed_tables", self.counters.borrowed_tables);
         out("published_messages", self.counters.published);
         out("unaddressed_messages", self.counters.unaddressed);
         out("delivered_messages", self.counters.delivered);

@@ -166,22 +166,41 @@ impl Routes {
                 }
             }
             FrameKind::Ping => {}
-            FrameKind::Snapshot { is_last } => {
-                session.interest.add(read_hashes(&payload)?);
-                if is_last {
+            FrameKind::Snapshot { version } => {
+                session.interest.add(read_hashes(&payload)?, version);
+                if version.is_some() {
                     session.interest.complete();
                     self.watched_methods.note_peer_change();
                     self.waiting.streams.wake_all();
                 }
             }
-            FrameKind::Subscribe => session.interest.add(read_hashes(&payload)?),
+            FrameKind::Subscribe { version } => {
+                session.interest.add(read_hashes(&payload)?, version)
+            }
             FrameKind::Unsubscribe => session.interest.remove(read_hashes(&payload)?),
+            FrameKind::Borrow { owner } => self.lend_table(peer, owner),
+            FrameKind::Lend { owner, version } => {
+                session.partial_table.add(read_hashes(&payload)?, version);
+                if session.partial_table.exceeds_limit() {
+                    return None;
+                }
+                if version.is_some() {
+                    let table = core::mem::take(&mut session.partial_table);
+                    self.borrow_table(owner, table, cx);
+                }
+            }
+            FrameKind::Borrowed { version } => {
+                if version < session.promised_version {
+                    let late = session.late_subscribes.entry(session.promised_version).or_default();
+                    late.add(None, &self.interest, version);
+                }
+            }
         }
-        if let FrameKind::Subscribe | FrameKind::Unsubscribe = kind {
+        if let FrameKind::Subscribe { .. } | FrameKind::Unsubscribe = kind {
             self.watched_methods.note_entries(read_hashes(&payload)?);
             self.has_stale_obstacles |= self.waiting.stream_count() > 0;
         }
-        session.is_report_requested |=
+        self.sessions.get_mut(&peer)?.is_report_requested |=
             !matches!(kind, FrameKind::Report { .. } | FrameKind::Blocked);
         self.may_admit = true;
         cx.arm_if_idle(SEND, cx.now);

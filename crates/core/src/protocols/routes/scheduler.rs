@@ -8,9 +8,9 @@
 //! Otherwise each would get its turn just before its deadline, and none would arrive in time.
 
 use super::target::Class;
-use crate::Time;
 use crate::types::message::CallRole;
 use crate::wire::session::{FrameKind, HASH_LEN, Label, RouteHash, Scope};
+use crate::{Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -55,6 +55,11 @@ pub(super) enum Content {
         version: u64,
     },
     Unsubscribe,
+    /// The hashes of this member's copy of the table of `owner`.
+    Lend {
+        owner: Uuid,
+        version: u64,
+    },
     Chunk(Messages),
     /// One message, which is sent in slices.
     Large(Messages),
@@ -64,7 +69,10 @@ impl Content {
     pub(super) fn messages(&self) -> Option<&Messages> {
         match self {
             Self::Chunk(messages) | Self::Large(messages) => Some(messages),
-            Self::Snapshot { .. } | Self::Subscribe { .. } | Self::Unsubscribe => None,
+            Self::Snapshot { .. }
+            | Self::Subscribe { .. }
+            | Self::Unsubscribe
+            | Self::Lend { .. } => None,
         }
     }
 
@@ -202,9 +210,16 @@ impl Scheduler {
         let is_last = rest.len() <= limit || matches!(content, Content::Chunk(_));
         let payload = if is_last { queue.entries.pop_front()?.1 } else { rest.split_to(limit) };
         let kind = match content {
-            Content::Snapshot { .. } => FrameKind::Snapshot { is_last },
-            Content::Subscribe { .. } => FrameKind::Subscribe,
+            Content::Snapshot { version } => {
+                FrameKind::Snapshot { version: is_last.then_some(version) }
+            }
+            Content::Subscribe { version } => {
+                FrameKind::Subscribe { version: is_last.then_some(version) }
+            }
             Content::Unsubscribe => FrameKind::Unsubscribe,
+            Content::Lend { owner, version } => {
+                FrameKind::Lend { owner, version: is_last.then_some(version) }
+            }
             Content::Chunk(Messages { label, .. }) => FrameKind::Chunk(label),
             Content::Large(Messages { label, route, .. }) => {
                 FrameKind::Slice { label, route, is_last }
@@ -316,6 +331,11 @@ impl Scheduler {
 
     pub(super) fn bytes_of(&self, route: RouteHash) -> u64 {
         self.queues.get(&Some(route)).map_or(0, |queue| queue.bytes)
+    }
+
+    /// Returns the unsent bytes of tables and their changes.
+    pub(super) fn interest_bytes(&self) -> u64 {
+        self.queues.get(&None).map_or(0, |queue| queue.bytes)
     }
 
     /// Returns the topics that have unsent messages.

@@ -4,12 +4,12 @@
 //! Frames are therefore numbered, and any irregularity replaces the session at both ends.
 
 use super::accounts::Accounts;
-use super::interest::{OwnInterest, PeerInterest};
+use super::interest::{Entries, OwnInterest, PeerInterest};
 use super::queue_limit::{MIN_LIMIT, QueueLimit};
 use super::scheduler::{Content, Messages, Scheduler};
 use super::stalls::Stall;
 use super::subscribing::LateSubscribes;
-use super::target::{Class, reply_route};
+use super::target::{Class, OPAQUE, reply_route};
 use super::windows::{RESERVE_PER_ROUTE, Windows};
 use super::{CHECK, MessagesMissed, REPORT, ReplyBacklog, SEND, cost_of};
 use crate::wire::envelope::Abandoned;
@@ -66,12 +66,15 @@ enum Ping {
 pub(super) struct Session {
     pub(super) id: SessionId,
     max_credits: u64,
+    pub(super) opened_at: Time,
 
     /// The number of frames that this member has sent.
     sent: u64,
     /// Whether the peer is yet to learn that it may lack messages from before this session.
     pub(super) has_lost_messages: bool,
     pub(super) interest: PeerInterest,
+    /// The last member that was asked to [lend](super::borrowing) the table of the peer.
+    pub(super) last_lender: Option<Uuid>,
     pub(super) windows: Windows,
     pub(super) scheduler: Scheduler,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -95,6 +98,8 @@ pub(super) struct Session {
     full_replies: BTreeSet<RouteHash>,
     /// The version of this member's interest that the peer has confirmed, or 0.
     pub(super) confirmed_version: u64,
+    /// The latest version for which a subscribe had completed before this session.
+    pub(super) promised_version: u64,
     /// Whether a subscribe has given up on the peer, and no report has arrived since.
     pub(super) is_silent: bool,
     /// The subscribes that have completed without the peer's confirmation, by the version that they need.
@@ -114,21 +119,25 @@ pub(super) struct Session {
     pub(super) peer_blocked_on: Option<(Vec<RouteHash>, Time)>,
     /// The slices of each route's incomplete message.
     pub(super) partial_messages: BTreeMap<RouteHash, Vec<u8>>,
+    /// The part of a third member's table that the peer has lent so far.
+    pub(super) partial_table: Entries,
     /// What the peer has given up on, if it is leaving without a complete close.
     pub(super) abandoned: Option<Box<Abandoned>>,
 }
 
 impl Session {
-    pub(super) fn new(id: SessionId, max_credits: u64, own: &mut OwnInterest) -> Self {
+    pub(super) fn new(id: SessionId, max_credits: u64, own: &mut OwnInterest, now: Time) -> Self {
         let mut scheduler = Scheduler::default();
         let (hashes, version) = own.snapshot();
         scheduler.push(Content::Snapshot { version }, hashes);
         Self {
             id,
             max_credits,
+            opened_at: now,
             sent: 0,
             has_lost_messages: false,
             interest: PeerInterest::default(),
+            last_lender: None,
             windows: Windows::new(max_credits),
             scheduler,
             unconfirmed: VecDeque::new(),
@@ -144,6 +153,7 @@ impl Session {
             full_replies: BTreeSet::new(),
             peer_blocked_on: None,
             confirmed_version: 0,
+            promised_version: own.promised_version,
             is_silent: false,
             late_subscribes: BTreeMap::new(),
             received: 0,
@@ -152,6 +162,7 @@ impl Session {
             is_report_requested: false,
             accounts: Accounts::default(),
             partial_messages: BTreeMap::new(),
+            partial_table: Entries::default(),
             abandoned: None,
         }
     }
@@ -257,6 +268,17 @@ impl Session {
         if self.unconfirmed.front().is_some_and(|oldest| oldest.number > self.last_ping) {
             self.send_ping(peer, cx);
         }
+    }
+
+    /// Tells the peer that this member skips the topics that this `version` of its table lacks.
+    pub(super) fn send_borrowed(&mut self, peer: Uuid, version: u64, cx: &mut Cx<'_>) {
+        // Until the peer has confirmed the frame, it may lack messages of any topic without knowing that.
+        // The frame therefore counts as the first message of all topics in a flush, a close or a reset.
+        let skipped = Messages { route: OPAQUE, class: Class::Topic, ..Messages::default() };
+        let (content, cost) = (Some(Content::Chunk(skipped)), cost_of(0));
+        self.unconfirmed.push_back(Unconfirmed { number: self.sent, cost, content, is_last: true });
+        self.in_flight += cost;
+        self.send_frame(peer, FrameKind::Borrowed { version }, Bytes::new(), cx);
     }
 
     fn send_abandoned(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
@@ -366,7 +388,13 @@ impl Session {
         MIN_LIMIT.min(self.max_credits)
     }
 
-    fn send_frame(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) {
+    pub(super) fn send_frame(
+        &mut self,
+        peer: Uuid,
+        kind: FrameKind,
+        payload: Bytes,
+        cx: &mut Cx<'_>,
+    ) {
         let frame = SessionFrame { session: self.id, number: self.sent, kind };
         self.sent += 1;
         let body = if payload.is_empty() { Body::Empty } else { Body::bytes(payload) };
@@ -474,8 +502,7 @@ impl Session {
             check.empty(self.partial_messages.len(), "partial messages");
             check.empty(self.late_subscribes.len(), "late subscribes");
             check.empty(self.full_replies.len(), "full backlogs of replies");
-            let is_known = !matches!(self.interest, PeerInterest::Incomplete(_));
-            check.require(is_known, "the interest of every peer is known");
+            check.require(!self.interest.is_incomplete(), "the interest of every peer is known");
         }
     }
 }

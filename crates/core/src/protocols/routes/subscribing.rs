@@ -3,7 +3,7 @@
 //! A silent peer delays a subscribe only once. The subscribe then completes without it, and gets a gap when
 //! that peer confirms or is removed.
 
-use super::interest::HAS_PREFIXES;
+use super::interest::{HAS_PREFIXES, OwnInterest};
 use super::scheduler::Content;
 use super::{ANNOUNCE, Routes, SUBSCRIBE, hash_of};
 use crate::wire::route::{Route, RouteKind, prefixes};
@@ -13,8 +13,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long a subscribe waits for a peer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a subscribe waits for a peer, and a publisher for a peer's table.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct PendingSubscribe {
@@ -39,6 +39,26 @@ impl LateSubscribes {
     fn add_entry(&mut self, hash: RouteHash, kind: Option<RouteKind>) {
         if let Some(kind @ (RouteKind::Topic | RouteKind::Prefix)) = kind {
             self.entries.insert((hash, kind == RouteKind::Prefix));
+        }
+    }
+
+    /// Adds a subscribe of `route`, or else of all entries that `interest` has added after `known_version`.
+    pub(super) fn add(
+        &mut self,
+        route: Option<&Route>,
+        interest: &OwnInterest,
+        known_version: u64,
+    ) {
+        if self.routes.last().is_none_or(|last| last.as_ref() != route) {
+            self.routes.push(route.cloned());
+        }
+        match route {
+            Some(route) => self.add_entry(hash_of(route.key()), RouteKind::of(route.key())),
+            None => {
+                for (hash, kind) in interest.added_after(known_version) {
+                    self.add_entry(hash, kind);
+                }
+            }
         }
     }
 }
@@ -119,19 +139,9 @@ impl Routes {
         let PendingSubscribe { token, route, version, .. } = subscribe;
         for session in self.sessions.values_mut().filter(|s| s.confirmed_version < version) {
             let late = session.late_subscribes.entry(version).or_default();
-            if late.routes.last() == Some(&route) {
-                continue;
-            }
-            late.routes.push(route.clone());
-            match &route {
-                Some(route) => late.add_entry(hash_of(route.key()), RouteKind::of(route.key())),
-                None => {
-                    for (hash, kind) in self.interest.added_after(session.confirmed_version) {
-                        late.add_entry(hash, kind);
-                    }
-                }
-            }
+            late.add(route.as_ref(), &self.interest, session.confirmed_version);
         }
+        self.interest.promised_version = self.interest.promised_version.max(version);
         cx.resolve(token, Ok(()));
     }
 

@@ -47,11 +47,21 @@ struct Members {
     stacks: Vec<TestStack>,
     applications: Vec<Application>,
     lose: Filter,
+    /// The member to which the frames of the publisher are delayed.
+    hold_frames_to: Option<usize>,
+    held: Vec<wire::Message>,
     last_op: u64,
 }
 
 impl Members {
     fn new(count: u64) -> Self {
+        let mut members = Self::unconnected(count);
+        members.install(1, count as usize);
+        members.run(Duration::from_millis(100));
+        members
+    }
+
+    fn unconnected(count: u64) -> Self {
         let start = |n: u64| {
             let routes = Routes::new(RoutesConfig {
                 max_credits: ByteSize(MAX_CREDITS),
@@ -61,15 +71,14 @@ impl Members {
             let layers: Vec<Box<dyn Protocol>> = vec![Box::new(routes), Box::new(admission)];
             TestStack::without_top_probe(n, tagged(n << 32, n, DIRECT_ROUTES), layers)
         };
-        let mut members = Self {
+        Self {
             stacks: (1..=count).map(start).collect(),
             applications: (0..count).map(|_| Application::default()).collect(),
             lose: Box::new(|_, _, _| false),
+            hold_frames_to: None,
+            held: Vec::new(),
             last_op: 0,
-        };
-        members.install(1, count as usize);
-        members.run(Duration::from_millis(100));
-        members
+        }
     }
 
     fn id(&self, member: usize) -> Uuid {
@@ -78,9 +87,16 @@ impl Members {
 
     /// Installs a view of the first `size` members.
     fn install(&mut self, number: u64, size: usize) {
-        let ids: Vec<Uuid> = (0..size).map(|member| self.id(member)).collect();
+        let members: Vec<usize> = (0..size).collect();
+        self.install_at(number, &members, &members);
+    }
+
+    fn install_at(&mut self, number: u64, members: &[usize], installers: &[usize]) {
+        let ids: Vec<Uuid> = members.iter().map(|member| self.id(*member)).collect();
         let view = Arc::new(View::new(number, ids[0], ids));
-        self.stacks[..size].iter_mut().for_each(|stack| stack.install(Arc::clone(&view)));
+        for member in installers {
+            self.stacks[*member].install(Arc::clone(&view));
+        }
     }
 
     fn submit(&mut self, member: usize, command: Command) {
@@ -138,10 +154,17 @@ impl Members {
     /// Passes each member's frames on, including those to itself.
     fn exchange(&mut self) {
         for from in 0..self.stacks.len() {
-            for message in self.stacks[from].sent() {
+            let mut messages = Vec::new();
+            if from == PUBLISHER && self.hold_frames_to.is_none() {
+                messages.append(&mut self.held);
+            }
+            messages.extend(self.stacks[from].sent());
+            for message in messages {
                 let dest = message.dest.as_ref().and_then(wire::Address::uuid);
                 let to = (0..self.stacks.len()).find(|to| Some(self.id(*to)) == dest).unwrap();
-                if from == to || !(self.lose)(from, to, &message) {
+                if from == PUBLISHER && self.hold_frames_to == Some(to) {
+                    self.held.push(message);
+                } else if from == to || !(self.lose)(from, to, &message) {
                     let body = FrameBody::Single(message);
                     let frame = Frame { version: Version::CURRENT, multicast: false, body };
                     let TestStack { stack, now, .. } = &mut self.stacks[to];
@@ -333,15 +356,76 @@ fn peer_with_an_unknown_or_huge_table_wants_every_route() {
     assert_eq!(members.gauge(PUBLISHER, "peer_entries"), 0);
 }
 
+/// Lets the publisher join two members, of which only member 1 installs that view.
+fn join_beside_a_lagging_member() -> Members {
+    let mut members = Members::unconnected(3);
+    members.install_at(1, &[1, 2], &[1, 2]);
+    // The table takes several frames.
+    for number in 1..=3_000 {
+        members.subscribe(2, number);
+    }
+    members.run(MOMENT);
+    members.install_at(2, &[1, 2, PUBLISHER], &[1, PUBLISHER]);
+    members
+}
+
+#[test]
+fn borrowed_table_causes_a_gap_only_if_a_subscribe_has_returned_since() {
+    for subscribes_later in [false, true] {
+        let mut members = join_beside_a_lagging_member();
+        members.hold_frames_to = Some(2);
+        let sends: Vec<OpId> = (0..20).map(|_| members.publish(0, 10_000)).collect();
+        members.run(9 * MOMENT);
+        assert_eq!(members.result(PUBLISHER, sends[19]), None);
+        members.run(2 * MOMENT);
+        assert_eq!(members.result(PUBLISHER, sends[19]), Some(&OpResult::Sent));
+        if subscribes_later {
+            let subscribe = members.subscribe(2, 4_000);
+            members.run(MOMENT);
+            assert_eq!(members.result(2, subscribe), Some(&OpResult::Sent));
+        }
+        members.publish(3_000, 1);
+        members.publish(4_000, 2);
+        members.run(MOMENT);
+
+        members.install_at(2, &[1, 2, PUBLISHER], &[2]);
+        members.hold_frames_to = None;
+        members.run(10 * MOMENT);
+        members.publish(4_000, 3);
+        members.run(MOMENT);
+        let gap = MessagesMissed { from: members.id(PUBLISHER), route: None, is_reunion: false };
+        let owner = &mut members.applications[2];
+        owner.delivered.retain(|len| *len < 10_000);
+        assert_eq!(owner.delivered, if subscribes_later { vec![1, 3] } else { vec![1] });
+        assert_eq!(owner.gaps, Vec::from_iter(subscribes_later.then_some(gap)));
+    }
+}
+
+#[test]
+fn reset_causes_a_gap_if_the_owner_has_not_learned_of_the_borrowed_table() {
+    let mut members = join_beside_a_lagging_member();
+    members.hold_frames_to = Some(2);
+    members.publish(0, 10);
+    members.run(11 * MOMENT);
+    assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 1);
+    members.held.retain(|message| !matches!(kind_of(message), Some(FrameKind::Borrowed { .. })));
+    members.install_at(2, &[1, 2, PUBLISHER], &[2]);
+    members.hold_frames_to = None;
+    members.run(Duration::from_secs(10));
+    let gap = MessagesMissed { from: members.id(PUBLISHER), route: None, is_reunion: false };
+    assert_eq!(members.applications[2].gaps, [gap]);
+}
+
 #[test]
 fn malformed_frame_resets_the_session_and_delivers_nothing() {
-    let payloads: [(FrameKind, &[u8]); 7] = [
+    let payloads: [(FrameKind, &[u8]); 8] = [
         (FrameKind::Chunk(Label::default()), &[0xff, 0xff, 1]),
         (FrameKind::Chunk(Label::default()), &[0, 1, 1]),
         (FrameKind::Blocked, &[1]),
         (FrameKind::Abandon { route: 1 }, &[]),
         (FrameKind::Slice { label: Label::default(), route: 1, is_last: true }, b"raw"),
-        (FrameKind::Subscribe, &[1; 9]),
+        (FrameKind::Subscribe { version: None }, &[1; 9]),
+        (FrameKind::Lend { owner: Uuid::new(1, 1), version: Some(1) }, &[1; 9]),
         (FrameKind::Report { received: u64::MAX }, &[1; 8]),
     ];
     for (kind, payload) in payloads {

@@ -7,7 +7,7 @@
 use super::Rsvp;
 use super::addressees::{Addressees, Status};
 use super::waiting::Carrier;
-use crate::stack::event::Addressed;
+use crate::stack::event::{Addressed, Unsubscribed};
 use crate::types::capabilities::is_visible_to;
 use crate::types::incident::Scope;
 use crate::{Cx, Uuid};
@@ -47,6 +47,16 @@ impl Rsvp {
         sync.begin_incidents(&self.ledger);
     }
 
+    /// Stops waiting for a member that was addressed only because its subscriptions were unknown.
+    #[cold]
+    pub(super) fn release_non_subscriber(&mut self, unsubscribed: &Unsubscribed, cx: &mut Cx<'_>) {
+        let Unsubscribed { peer, topics } = unsubscribed;
+        for &topic in topics {
+            self.ledger.confirm_addressees(topic, [*peer].into_iter(), u64::MAX);
+        }
+        self.settle_direct(*peer, Status::NotSubscribed, |route| topics.contains(&route), cx);
+    }
+
     /// Stops waiting for `peer` in the sends that its previous session has carried.
     #[cold]
     pub(super) fn handle_session_reset(
@@ -62,10 +72,22 @@ impl Rsvp {
             None => {}
         }
         let status = if reunited_in.is_some() { Status::Left } else { Status::Failed };
+        self.settle_direct(peer, status, |_| true, cx);
+    }
+
+    /// Gives `peer` a final status in the admitted sends on the selected topics.
+    fn settle_direct(
+        &mut self,
+        peer: Uuid,
+        status: Status,
+        is_selected: impl Fn(u64) -> bool,
+        cx: &mut Cx<'_>,
+    ) {
         for id in self.pending_ids() {
             if let Some(sync) = self.syncs.get_mut(&id)
                 && matches!(sync.carrier, Carrier::Direct { .. })
                 && !sync.is_queued()
+                && is_selected(sync.route)
             {
                 sync.addressees.settle(status, |member| member == peer);
                 self.finish_if_complete(id, cx);

@@ -13,7 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
-/// The number of streams that are tracked exactly.
+/// The number of streams that are tracked exactly. Once it is exceeded, a stream with a failure counts twice.
 const MAX_STREAMS: usize = if cfg!(test) { 256 } else { 131_072 };
 /// The number of former members that are remembered. Any other is taken to have missed all messages.
 const MAX_DEPARTED: usize = 64;
@@ -109,6 +109,10 @@ impl Record {
         let forgotten_until = self.last_sent;
         self.audience
             .get_or_insert_with(|| Box::new(Audience { forgotten_until, ..Audience::default() }))
+    }
+
+    fn has_failure(&self) -> bool {
+        self.incidents.iter().any(|incident| incident.cause == Cause::Failed)
     }
 
     /// Returns when the latest message that `member` is owed was sent.
@@ -222,6 +226,8 @@ pub(super) struct Ledger {
     /// at each of those, but not at a message.
     clock: u64,
     records: BTreeMap<Stream, Record>,
+    /// The number of records at which some are forgotten.
+    capacity: usize,
     /// The stream of the latest message, if the clock has not advanced since.
     latest: Option<Stream>,
     forgotten: Option<ForgottenStreams>,
@@ -245,6 +251,7 @@ impl Default for Ledger {
         Self {
             clock: 1,
             records: BTreeMap::new(),
+            capacity: MAX_STREAMS,
             latest: None,
             forgotten: None,
             tracks_audiences: true,
@@ -362,7 +369,7 @@ impl Ledger {
     }
 
     fn record(&mut self, stream: Stream) -> &mut Record {
-        if self.records.len() >= MAX_STREAMS && !self.records.contains_key(&stream) {
+        if self.records.len() >= self.capacity && !self.records.contains_key(&stream) {
             self.forget_streams();
         }
         self.records.entry(stream).or_insert_with(|| untracked_record(&self.forgotten, stream))
@@ -371,12 +378,10 @@ impl Ledger {
     /// Forgets about a quarter of the streams. Those with a failure go last, because it would spread to others.
     #[cold]
     fn forget_streams(&mut self) {
-        // A list of all streams would take megabytes each time, and fragment the heap.
+        // A list of all streams would take several megabytes.
         const SAMPLE_SIZE: usize = 1_024;
-        let rank = |stream: &Stream, record: &Record| {
-            let has_failure = record.incidents.iter().any(|i| i.cause == Cause::Failed);
-            (has_failure, record.last_sent, *stream)
-        };
+        let rank =
+            |stream: &Stream, record: &Record| (record.has_failure(), record.last_sent, *stream);
         let sample = self.records.iter().step_by(MAX_STREAMS.div_ceil(SAMPLE_SIZE));
         let mut ranks: Vec<_> = sample.map(|(stream, record)| rank(stream, record)).collect();
         let quartile = ranks.len() / 4;
@@ -389,6 +394,9 @@ impl Ledger {
             }
             is_kept
         });
+        // A record with a failure is about twice as large. As these outlast the others, a fixed capacity would
+        // let the memory grow until no other is left.
+        self.capacity = MAX_STREAMS - self.records.values().filter(|r| r.has_failure()).count();
         self.latest = None;
     }
 

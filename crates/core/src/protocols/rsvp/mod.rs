@@ -250,6 +250,10 @@ impl Protocol for Rsvp {
                 self.record_addressees(addressed, cx);
                 return Flow::Stop;
             }
+            (Dir::Up, Event::Ack(AckEvent::Unsubscribed(unsubscribed))) => {
+                self.release_non_subscriber(unsubscribed, cx);
+                return Flow::Stop;
+            }
             (
                 Dir::Up,
                 &Event::Ack(AckEvent::SessionReset { peer, reunited_in, has_lost_messages }),

@@ -767,6 +767,27 @@ fn forgotten_routes_err_towards_failure_and_new_ones_do_not() {
 }
 
 #[test]
+fn routes_with_a_failure_count_twice_in_a_full_ledger() {
+    for failing_share in [1, 5] {
+        let mut ledger = ledger::Ledger::default();
+        let mut peak = 0;
+        for route in 0..5_000 {
+            let stream = ledger::Stream { route, dest: None };
+            ledger.tick();
+            ledger.record_sent(stream, true);
+            if route % failing_share == 0 {
+                ledger.record_failure(stream, id(2));
+            }
+            if route > 2_500 {
+                peak = peak.max(ledger.stream_count());
+            }
+        }
+        // Nearly all of them have a failure by now.
+        assert!((128..=160).contains(&peak), "{peak} records");
+    }
+}
+
+#[test]
 fn late_subscriber_may_have_missed_any_message_once_audiences_are_unknown() {
     let mut ledger = ledger::Ledger::default();
     let stream = ledger::Stream { route: 7, dest: None };

@@ -59,12 +59,6 @@ impl Packet {
         messages.any(|m| m.priority == Priority::Data && m.has(wire::Flags::NO_RELIABILITY))
     }
 
-    /// Returns whether the packet has a message of the interactive or the bulk queue.
-    pub(super) fn is_interactive_or_bulk(&self) -> bool {
-        let mut messages = self.frame.content.individual().iter();
-        messages.any(|m| matches!(m.priority, Priority::Interactive | Priority::Bulk))
-    }
-
     /// Returns whether a receiver can tell the messages from padding. It infers the length of a
     /// [foreign](wire::foreign) header or payload from the end of the packet.
     pub(super) fn can_be_padded(&self) -> bool {

@@ -614,7 +614,7 @@ impl Protocol for WithPriority {
 }
 
 #[test]
-fn only_bursts_of_data_are_padded() {
+fn bursts_of_every_priority_may_be_padded() {
     let (local, peer) = (id(1), crate::testing::cluster::rgroups_uuid(2));
     for priority in [Priority::Data, Priority::Interactive, Priority::Bulk] {
         let layers: [Box<dyn Protocol>; 2] =
@@ -634,6 +634,6 @@ fn only_bursts_of_data_are_padded() {
             transport.send(wire::Message::unicast(peer, Body::bytes(alloc::vec![0; 900])));
         }
         let is_padded = transport.frames().iter().any(|frame| frame.padding_limit.is_some());
-        assert_eq!(is_padded, priority == Priority::Data, "{priority:?}");
+        assert!(is_padded, "{priority:?}");
     }
 }

@@ -5,6 +5,7 @@ use crate::simulated::{begin, join, ms, secs, simulate, size, until};
 use crate::warnings;
 use bytes::Bytes;
 use rgroups::codec::Raw;
+use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
 use rgroups::{AckOptions, Channel, ChannelBuilder, CloseError, Config, SyncLevel};
@@ -79,6 +80,45 @@ fn frozen_non_subscriber_gets_nothing_and_delays_nothing() {
         assert_eq!(routes_metric(&b, "delivered_messages").await, 1_000);
         assert_eq!(routes_metric(&c, "delivered_messages").await, 0);
     });
+}
+
+/// The joiner has never heard from the frozen member, and gets its subscriptions from another.
+#[test]
+fn frozen_member_delays_a_joiner_briefly_and_misses_nothing() {
+    for preset in [Config::udp(), Config::tcp([])] {
+        simulate(async |net| {
+            net.enable_checks();
+            let config = preset.with_cluster_key(ClusterKey::from_bytes([7; 32]));
+            let hosts = net.hosts(["A", "B", "C"]);
+            let a = join(hosts[0].builder_with(config.clone())).await;
+            let b = join(hosts[1].builder_with(config.clone())).await;
+            let received = count_bytes(&a, "orders").await;
+            let mut rooms = b.subscribe_prefix::<u8>("room/").await;
+            hosts[1].pause(secs(6));
+            let c = join(hosts[2].builder_with(config)).await;
+
+            let began = net.elapsed();
+            let (orders, room) = (topic(&c, "orders"), c.topic::<u8>("room/1"));
+            let room_confirmation = begin(room.publish_and_wait(&1)).await;
+            for _ in 0..2 {
+                let outcome = orders.publish_and_wait(&filled(0)).await.unwrap();
+                assert!(outcome.is_success(), "{outcome:?}");
+                assert!(outcome.not_subscribed.contains(&b.address()), "{outcome:?}");
+            }
+            for _ in 0..1_000 {
+                orders.publish(&filled(10_000)).await.unwrap();
+            }
+            until(|| received.load(Relaxed) == 10_000_000).await;
+            assert!(net.elapsed() - began < secs(2), "{:?}", net.elapsed() - began);
+
+            room.publish(&2).await.unwrap();
+            assert_eq!(value(rooms.next().await), Ok(1));
+            assert_eq!(value(rooms.next().await), Ok(2));
+            rooms.ack();
+            assert_eq!(room_confirmation.await.unwrap().acknowledged, [b.address()]);
+            assert!(c.flush(None).await.unwrap().is_success());
+        });
+    }
 }
 
 #[test]

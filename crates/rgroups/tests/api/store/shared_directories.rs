@@ -316,21 +316,27 @@ fn worker(network: &Config, directory: &Path) -> ChannelBuilder {
     Channel::builder(network.clone()).voters(1).shared_data_dir(directory)
 }
 
+/// Returns a worker that holds `original`. `copy` gets the same files, including the lock file.
+async fn hold_and_copy(network: &Config, original: &Path, copy: &Path) -> Channel {
+    let holder = worker(network, original).join("test").await.unwrap();
+    write(&holder, 1, 1).await;
+    holder.close().await.unwrap();
+    for file in ["store.journal", "store.redb"] {
+        std::fs::copy(original.join(file), copy.join(file)).unwrap();
+    }
+    let holder = worker(network, original).join("test").await.unwrap();
+    // Windows cannot read a locked file.
+    #[cfg(unix)]
+    std::fs::copy(original.join("store.lock"), copy.join("store.lock")).unwrap();
+    holder
+}
+
 /// The copy's lock file names the holder of the original, which is not a predecessor.
 #[tokio::test]
 async fn takeover_of_a_copied_directory_is_detected() {
     let [original, copy] = ["shared-original", "shared-copy"].map(Directory::new);
     let network = keyed(config(Kind::Tcp));
-    let holder = worker(&network, &original.0).join("test").await.unwrap();
-    write(&holder, 1, 1).await;
-    holder.close().await.unwrap();
-    for file in ["store.journal", "store.redb"] {
-        std::fs::copy(original.0.join(file), copy.0.join(file)).unwrap();
-    }
-    let holder = worker(&network, &original.0).join("test").await.unwrap();
-    // Windows cannot read a locked file.
-    #[cfg(unix)]
-    std::fs::copy(original.0.join("store.lock"), copy.0.join("store.lock")).unwrap();
+    let holder = hold_and_copy(&network, &original.0, &copy.0).await;
 
     let first = worker(&network, &copy.0).join("test").await.unwrap();
     let second = worker(&network, &copy.0).join("test").await.unwrap();
@@ -348,14 +354,7 @@ async fn takeover_of_a_copied_directory_is_detected() {
 async fn live_member_is_not_taken_for_a_predecessor_for_ever() {
     let [original, copy] = ["listed-original", "listed-copy"].map(Directory::new);
     let network = keyed(config(Kind::Tcp));
-    let holder = worker(&network, &original.0).join("test").await.unwrap();
-    write(&holder, 1, 1).await;
-    holder.close().await.unwrap();
-    for file in ["store.journal", "store.redb"] {
-        std::fs::copy(original.0.join(file), copy.0.join(file)).unwrap();
-    }
-    let holder = worker(&network, &original.0).join("test").await.unwrap();
-    std::fs::copy(original.0.join("store.lock"), copy.0.join("store.lock")).unwrap();
+    let holder = hold_and_copy(&network, &original.0, &copy.0).await;
     let first_worker = std::fs::File::open(copy.0.join("store.lock")).unwrap();
     first_worker.lock().unwrap();
 

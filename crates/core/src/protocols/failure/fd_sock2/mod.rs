@@ -74,8 +74,8 @@ attributes! {
         /// The port at which monitor ports wrap around to 0. Default 65536; must be the same on all
         /// members.
         max_port: u32 = 65_536,
-        /// Interval at which suspicions are repeated until the view changes, and at which an
-        /// unresponsive neighbour is retried. Default 5 s.
+        /// The longest interval at which suspicions are repeated until the view changes, and the one at
+        /// which an unresponsive neighbour is retried. Default 5 s.
         suspect_msg_interval: Duration = Duration::from_secs(5),
         /// How long each port may take to respond. Default 1 s.
         connect_timeout: Duration = Duration::from_secs(1),
@@ -116,6 +116,8 @@ const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 /// suspicion, to prevent a storm of them.
 const SUSPICION_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
+/// The delay of the first repetition of a new accusation. It doubles up to `suspect_msg_interval`.
+const FIRST_REPETITION: Duration = Duration::from_millis(500);
 
 /// The FD_SOCK2 or FD_SOCK protocol. See the module documentation.
 #[derive(Debug, Default)]
@@ -135,6 +137,8 @@ pub struct FdSock2 {
     /// Members that this member has suspected or skipped in the ring. They are announced repeatedly
     /// until the view changes.
     accused: BTreeSet<Uuid>,
+    /// The time between the last announcement of `accused` and the next.
+    repeat_after: Duration,
     /// Members that were found alive after a suspicion.
     cleared: VecMap<Uuid, SuspicionBackoff>,
     /// What is known about the monitor port of each member.
@@ -229,7 +233,8 @@ impl FdSock2 {
             cx.mark(Mark::AdoptedSuspicionDelayed);
             // These accusations may have crossed their withdrawal. If they were repeated at once, they
             // could do so again, and circulate forever.
-            cx.arm_if_idle(REPEAT, cx.now + self.config.suspect_msg_interval);
+            self.repeat_after = self.config.suspect_msg_interval;
+            cx.arm_if_idle(REPEAT, cx.now + self.repeat_after);
         }
         if wanted == self.watch.neighbour() {
             return;
@@ -390,9 +395,25 @@ impl FdSock2 {
         self.update_neighbour(cx);
     }
 
-    /// Announces new accusations. In a large TCP group, a multicast would open a connection to every
-    /// member, so only those that may have to act are told. Repetitions go to all.
+    /// Announces new accusations.
     fn announce(&mut self, cx: &mut Cx<'_>) {
+        self.repeat_after = FIRST_REPETITION.min(self.config.suspect_msg_interval);
+        self.announce_to_oldest(cx);
+    }
+
+    /// Repeats the announcement, which is unreliable. It goes to all members once the delay has reached
+    /// its maximum.
+    fn repeat_announcement(&mut self, cx: &mut Cx<'_>) {
+        if self.repeat_after >= self.config.suspect_msg_interval {
+            return self.announce_to(None, cx);
+        }
+        self.repeat_after = (self.repeat_after * 2).min(self.config.suspect_msg_interval);
+        self.announce_to_oldest(cx);
+    }
+
+    /// In a large TCP group, a multicast would open a connection to every member, so only those that may
+    /// have to act are told. In any other group, all are.
+    fn announce_to_oldest(&mut self, cx: &mut Cx<'_>) {
         let members = cx.group().members();
         let is_costly = members.len() > 2 * FIRST_RECIPIENTS
             && members.iter().copied().all(crate::types::capabilities::is_rgroups)
@@ -427,7 +448,7 @@ impl FdSock2 {
         if !others.is_empty() {
             send(self.announcement(FdSock2Kind::Suspect, others.into_iter()));
         }
-        cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
+        cx.arm(REPEAT, cx.now + self.repeat_after);
         self.pass_up(cx);
     }
 
@@ -799,7 +820,7 @@ impl Protocol for FdSock2 {
                 }
             }
             END_OVERLAP => self.end_former_watch(cx),
-            REPEAT => self.announce_to(None, cx),
+            REPEAT => self.repeat_announcement(cx),
             EXPIRE => {
                 cx.mark_if(Mark::ReportedSuspicionExpired, || {
                     self.suspects.keys().any(|m| !self.accused.contains(m))

@@ -195,13 +195,18 @@ fn leaver_still_in_view_is_suspected_after_grace() {
 fn suspicions_are_repeated_until_the_view_changes() {
     let mut net = ring(4, 2, alone);
     net.kill(2, false);
-    net.run(ms(5_100));
-    assert_eq!(net.suspected(0).len(), 2);
+    // The delay doubles from 500 ms to 5 s.
+    for (elapsed, announcements) in
+        [(400, 1), (200, 2), (1_000, 3), (6_000, 5), (4_800, 5), (200, 6)]
+    {
+        net.run(ms(elapsed));
+        assert_eq!(net.suspected(0).len(), announcements);
+    }
     for i in [0, 1, 3] {
         net.install_at(i, 2, &[0, 1, 3]);
     }
     net.run(ms(20_000));
-    assert_eq!(net.suspected(0).len(), 2);
+    assert_eq!(net.suspected(0).len(), 6);
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl ReliableMulticast {
         self.count_and_acknowledge(src, [batch, &mut released], cx);
         cx.deliver_up(released);
         if multicasts_held {
-            self.try_complete_synchronous_change(cx);
+            self.try_complete_change(cx);
         }
     }
 

@@ -328,12 +328,12 @@ impl Paths {
             self.paths
                 .values()
                 .filter(selected)
-                .filter_map(|p| p.limits(kind, true))
+                .filter_map(|p| p.limits(kind, || true))
                 .reduce(strictest)
         };
         let limits = match dest {
             Some(member) => {
-                let is_member = self.receivers.contains(&member);
+                let is_member = || self.receivers.contains(&member);
                 self.paths.get(&member).and_then(|p| p.limits(TrafficKind::Unicast, is_member))
             }
             // Unresponsive receivers set the pace only if there are no others.
@@ -357,8 +357,7 @@ impl Paths {
     }
 
     /// Returns the length up to which a data packet may be padded. Padding spends capacity of the network
-    /// to save CPU time, so it applies only to long bursts on paths without congestion. Interactive and bulk
-    /// streams have chunks of one length, so padding them up to an occasional bundle would gain little.
+    /// to save CPU time, so it applies only to long bursts on paths without congestion.
     fn padding_limit(
         &mut self,
         dest: Option<Uuid>,
@@ -371,7 +370,6 @@ impl Paths {
             && now >= self.congested_until
             && !self.has_jgroups_receiver
             && dest.is_none_or(|member| cx.is_member(member))
-            && !packet.is_interactive_or_bulk()
             && packet.can_be_padded();
         is_padded.then_some(limit)
     }

@@ -120,8 +120,8 @@ impl Path {
     }
 
     /// Returns the limits that this peer imposes on traffic of this kind, if it receives any.
-    /// `is_member` is false once a view removes the peer.
-    pub(super) fn limits(&self, kind: TrafficKind, is_member: bool) -> Option<Limits> {
+    /// `is_member` returns false once a view removes the peer.
+    pub(super) fn limits(&self, kind: TrafficKind, is_member: impl Fn() -> bool) -> Option<Limits> {
         let (feedback, window) = (self.feedback(kind)?, self.window().max(MIN_WINDOW));
         let rate = |rtt: Duration| PACING_GAIN * self.window() as f64 / rtt.as_secs_f64().max(1e-6);
         // The window opens in steps of one probe interval, so more probes make smaller bursts.
@@ -129,20 +129,16 @@ impl Path {
         let probe_interval = (window / spacings.clamp(PROBES_PER_WINDOW.0, PROBES_PER_WINDOW.1))
             .max(MIN_WINDOW / 2)
             .max(2 * self.segment);
-        if feedback.is_unresponsive() && is_member && self.mtu.is_some() {
-            // A long queue may delay the responses, and the earlier rate would make it longer still
-            // (compare persistent congestion in RFC 9002, section 7.6).
-            let probe_interval = (MIN_WINDOW / 4).max(self.segment);
-            return Some(Limits {
-                send_upto: u64::MAX,
-                probe_interval,
-                rate: Some(UNRESPONSIVE_RATE),
-            });
-        }
         if feedback.is_unresponsive() {
-            // The queue of a former member must drain, and a JGroups member may never respond.
-            let assumed_rtt = self.mtu.is_some().then(|| self.rtt.probe_timeout());
-            let rate = self.rtt.smoothed().or(assumed_rtt).map(rate);
+            let (probe_interval, rate) = if self.mtu.is_some() && is_member() {
+                // A long queue may delay the responses, and the earlier rate would make it longer still
+                // (compare persistent congestion in RFC 9002, section 7.6).
+                ((MIN_WINDOW / 4).max(self.segment), Some(UNRESPONSIVE_RATE))
+            } else {
+                // The queue of a former member must drain, and a JGroups member may never respond.
+                let assumed_rtt = self.mtu.is_some().then(|| self.rtt.probe_timeout());
+                (probe_interval, self.rtt.smoothed().or(assumed_rtt).map(rate))
+            };
             return Some(Limits { send_upto: u64::MAX, probe_interval, rate });
         }
         // Each kind keeps a quarter of the window, so that neither can starve the other.

@@ -74,7 +74,7 @@ impl ReliableMulticast {
         if timed_out {
             cx.mark(Mark::MergeBoundaryTimedOut);
             boundaries.timed_out = true;
-            return self.try_complete_synchronous_change(cx);
+            return self.try_complete_change(cx);
         }
         for member in &boundaries.missing {
             cx.send_down(boundaries.message(*member, true));
@@ -106,7 +106,7 @@ impl ReliableMulticast {
             boundaries.known.insert(src, last);
         }
         if waited && !self.repair.awaits_boundaries() {
-            self.try_complete_synchronous_change(cx);
+            self.try_complete_change(cx);
         }
     }
 

@@ -42,7 +42,7 @@ use crate::types::capabilities;
 use crate::wire::Flags;
 pub(crate) use crate::wire::envelope::ranges::Ranges;
 use crate::wire::envelope::ranges::is_after;
-use crate::wire::envelope::repair::{Commit, Report};
+use crate::wire::envelope::repair::Report;
 pub(crate) use crate::wire::envelope::repair::{DeliverySet, WindowSummary};
 use crate::{
     AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Mark, Time, TimerKey, Trace, Uuid,
@@ -135,8 +135,9 @@ struct ActiveRepair {
     view_sent_at: Time,
     /// When this member last sent its report.
     reported_at: Option<Time>,
-    /// The last decision that arrived before its messages. It is applied when they have arrived.
-    incomplete_decision: Option<Commit>,
+    /// The decided delivery sets, which are applied when their messages have arrived. In a synchronous
+    /// change, they include those of the survivors.
+    decided: Option<Vec<(Uuid, DeliverySet)>>,
     /// The first message that was missing when the last decision arrived.
     first_missing: Option<(Uuid, i64)>,
     /// Number of times that a decision arrived while the first missing message was still
@@ -248,15 +249,17 @@ impl Repair {
         Report { windows: windows.collect(), own: None }
     }
 
-    /// Returns whether the frozen windows hold all messages that `delivery_sets` adds to the
-    /// undecided tails.
-    fn holds_tails(&self, delivery_sets: &[(Uuid, DeliverySet)]) -> bool {
-        delivery_sets.iter().all(|(of, delivery_set)| {
-            let undecided = self.frozen.get(of).filter(|f| f.delivery_set.is_none());
-            undecided.is_none_or(|f| {
-                let summary = f.sender.window.summary(*of, None);
-                decision::lacking_in(&summary, delivery_set).next().is_none()
-            })
+    /// Returns the senders whose tails are undecided, with their windows.
+    fn undecided(&self) -> impl Iterator<Item = (Uuid, &super::Window)> {
+        let undecided = self.frozen.iter().filter(|(_, f)| f.delivery_set.is_none());
+        undecided.map(|(of, f)| (*of, &f.sender.window))
+    }
+
+    /// Returns the first message that `delivery_sets` adds to an undecided tail, and that its window lacks.
+    fn first_lacking(&self, delivery_sets: &[(Uuid, DeliverySet)]) -> Option<(Uuid, i64)> {
+        self.undecided().find_map(|(of, window)| {
+            let (_, delivery_set) = delivery_sets.iter().find(|(m, _)| *m == of)?;
+            Some((of, decision::lacking_in(&window.summary(of, None), delivery_set).next()?))
         })
     }
 
@@ -343,7 +346,7 @@ impl ReliableMulticast {
             step: RepairPhase::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
-            incomplete_decision: None,
+            decided: None,
             first_missing: None,
             stalled_replies: 0,
         });

@@ -11,7 +11,7 @@ use super::decision::Reporters;
 use super::{REPAIR_INTERVAL, RepairPhase, decision, messages};
 use crate::types::capabilities;
 use crate::wire::Extension;
-use crate::wire::envelope::repair::{Commit, DeliverySet, Report, WindowSummary};
+use crate::wire::envelope::repair::{Commit, Report};
 use crate::wire::header::NakAckHeader;
 use crate::{Batch, Cx, DropReason, Uuid, ViewId};
 use alloc::vec::Vec;
@@ -160,41 +160,37 @@ impl ReliableMulticast {
         let may_report_again =
             active.reported_at.is_none_or(|at| cx.now.since(at) >= REPAIR_INTERVAL / 10);
         let first_missing = active.first_missing;
-        let own = self.repair.own_report();
-        let undecided: Vec<&WindowSummary> =
-            own.windows.iter().filter(|w| w.delivery_set.is_none()).collect();
-        let decided = |w: &WindowSummary| {
-            commit.delivery_sets.iter().find(|(m, _)| *m == w.of).map(|(_, c)| c)
-        };
-        let delivery_sets: Vec<(&WindowSummary, &DeliverySet)> =
-            undecided.iter().filter_map(|w| Some((*w, decided(w)?))).collect();
-        if delivery_sets.len() < undecided.len() {
+        let is_decided = |of: Uuid| commit.delivery_sets.iter().any(|(m, _)| *m == of);
+        if !self.repair.undecided().all(|(of, _)| is_decided(of)) {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        let lacks = delivery_sets.iter().find_map(|(own, delivery_set)| {
-            Some((own.of, decision::lacking_in(own, delivery_set).next()?))
-        });
-        let complete = lacks.is_none();
+        let lacks = self.repair.first_lacking(&commit.delivery_sets);
         self.report_to_others_if_stalled(src, lacks, cx);
-        if synchronous {
-            self.handle_decision(commit, cx);
-        } else if complete {
-            return self.apply_decision(&commit.delivery_sets, cx);
-        } else if let Some(active) = &mut self.repair.active {
-            active.incomplete_decision = Some(commit.clone());
+        if let Some(active) = &mut self.repair.active {
+            active.decided = Some(commit.delivery_sets.clone());
         }
-        if !complete && may_report_again && lacks != first_missing {
+        if synchronous {
+            self.request_survivor_messages(cx);
+        }
+        self.try_complete_change(cx);
+        if lacks.is_some() && may_report_again && lacks != first_missing {
             self.send_report_to(src, cx);
         }
     }
 
-    /// Applies a decision that had overtaken its messages, if they have all arrived by now.
-    fn try_apply_incomplete_decision(&mut self, cx: &mut Cx<'_>) {
-        let active = self.repair.active.as_ref();
-        let commit = active.and_then(|active| active.incomplete_decision.as_ref());
-        if let Some(commit) = commit.filter(|c| self.repair.holds_tails(&c.delivery_sets)).cloned()
-        {
-            self.apply_decision(&commit.delivery_sets, cx);
+    /// Applies the decision if no more messages or boundaries are awaited.
+    pub(in super::super) fn try_complete_change(&mut self, cx: &mut Cx<'_>) {
+        let Some(active) = &self.repair.active else { return };
+        let Some(delivery_sets) = &active.decided else { return };
+        if !self.has_all_survivor_messages() {
+            return;
+        }
+        if active.synchrony.is_some() && active.rank(cx.local()) == 0 {
+            if self.has_all_planned() {
+                self.decide(cx);
+            }
+        } else if self.repair.first_lacking(delivery_sets).is_none() {
+            self.apply_decision(&delivery_sets.clone(), cx);
         }
     }
 
@@ -239,8 +235,7 @@ impl ReliableMulticast {
         });
         self.repair.counters.fetched += fetched;
         if fetched > 0 {
-            self.try_apply_incomplete_decision(cx);
-            self.try_complete_synchronous_change(cx);
+            self.try_complete_change(cx);
             self.fetched(cx);
         }
     }

@@ -24,7 +24,7 @@ use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::types::message::is_membership_message;
 use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
-use crate::wire::envelope::repair::{Commit, DeliverySet, Report, SenderState};
+use crate::wire::envelope::repair::{DeliverySet, Report, SenderState};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
@@ -40,8 +40,6 @@ pub(super) struct SynchronousChange {
     pub(super) collects_until: Option<Time>,
     /// The ranks of the survivors in the view.
     survivor_ranks: Ranges,
-    /// The decided delivery sets of survivors and excluded members, or `None` before the decision.
-    decided: Option<Vec<(Uuid, DeliverySet)>>,
 }
 
 impl SynchronousChange {
@@ -141,9 +139,9 @@ impl super::Repair {
             || self.survivor_sets.as_ref().is_some_and(|(id, _)| *id == view)
     }
 
-    /// Returns the delivery sets of the synchronous change in progress, once they are decided.
+    /// Returns the delivery sets of the change in progress, once they are decided.
     fn decided(&self) -> Option<&Vec<(Uuid, DeliverySet)>> {
-        self.active.as_ref()?.synchrony.as_ref()?.decided.as_ref()
+        self.active.as_ref()?.decided.as_ref()
     }
 }
 
@@ -164,8 +162,8 @@ impl ReliableMulticast {
         let (local, own) = (cx.local(), self.send_state.window.received());
         let awaited = self.repair.awaited();
         let reports = &self.repair.reports;
-        let Some(active) = &mut self.repair.active else { return };
-        let Some(synchrony) = &mut active.synchrony else { return };
+        let synchronous = self.repair.active.as_mut().filter(|active| active.synchrony.is_some());
+        let Some(active) = synchronous else { return };
         let guessed = |m: &Uuid| {
             let window = self.senders.get(m).map(|s| &s.window);
             let wrong = cx.mutant(Mutant::SurvivorsNotAsked);
@@ -177,22 +175,13 @@ impl ReliableMulticast {
             let upto = guessed(m).or(upto)?;
             Some((*m, DeliverySet { upto, ahead: Ranges::default(), certain: true }))
         };
-        synchrony.decided = Some(awaited.iter().filter_map(delivery_set).collect());
+        active.decided = Some(awaited.iter().filter_map(delivery_set).collect());
         self.request_survivor_messages(cx);
-    }
-
-    /// Handles the decision for a synchronous change.
-    pub(super) fn handle_decision(&mut self, commit: &Commit, cx: &mut Cx<'_>) {
-        let active = self.repair.active.as_mut();
-        let Some(synchrony) = active.and_then(|r| r.synchrony.as_mut()) else { return };
-        synchrony.decided = Some(commit.delivery_sets.clone());
-        self.request_survivor_messages(cx);
-        self.try_complete_synchronous_change(cx);
     }
 
     /// Marks the survivors' undelivered messages as missing, so that normal retransmission recovers
     /// them.
-    fn request_survivor_messages(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn request_survivor_messages(&mut self, cx: &mut Cx<'_>) {
         let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
         for (m, delivery_set) in delivery_sets {
             if let Some(sender) = self.senders.get_mut(&m) {
@@ -219,24 +208,6 @@ impl ReliableMulticast {
         self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
     }
 
-    /// Completes the synchronous change if no more messages or boundaries are awaited.
-    pub(in super::super) fn try_complete_synchronous_change(&mut self, cx: &mut Cx<'_>) {
-        if self.repair.decided().is_none() || !self.has_all_survivor_messages() {
-            return;
-        }
-        let decides = self.repair.active.as_ref().is_some_and(|r| r.rank(cx.local()) == 0);
-        if decides {
-            if self.has_all_planned() {
-                self.decide(cx);
-            }
-            return;
-        }
-        let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
-        if self.repair.holds_tails(&delivery_sets) {
-            self.apply_decision(&delivery_sets, cx);
-        }
-    }
-
     /// Advances a synchronous change and handles its timeouts.
     pub(super) fn advance_synchronous_change(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
@@ -259,7 +230,7 @@ impl ReliableMulticast {
         let decides = active.rank(local) == 0;
         if waited >= if decides { timeout } else { timeout * 2 } {
             let decider = active.survivors.first().copied();
-            let unreported = match &synchrony.decided {
+            let unreported = match &active.decided {
                 Some(_) => self.incomplete(),
                 None if decides => self.repair.unreported(local),
                 None => decider.into_iter().collect(),
@@ -280,9 +251,11 @@ impl ReliableMulticast {
         active: &mut ActiveRepair,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let Some(synchrony) = &mut active.synchrony else { return true };
-        let mut agreed = synchrony.decided.is_some();
-        let delivery_sets = synchrony.decided.take().unwrap_or_default();
+        if active.synchrony.is_none() {
+            return true;
+        }
+        let mut agreed = active.decided.is_some();
+        let delivery_sets = active.decided.take().unwrap_or_default();
         for (m, delivery_set) in &delivery_sets {
             let Some(sender) = self.senders.get_mut(m) else { continue };
             self.counters.received += deliver_set(*m, &mut sender.window, delivery_set, cx);

@@ -1,0 +1,85 @@
+//! Gets the table of a silent peer from a third member (docs/internals/routing.md).
+//!
+//! A peer whose table is unknown gets every topic, and blocks all of them if it is frozen. The *borrower*
+//! therefore asks a *lender* for its copy. The *owner* of the table learns which version was used, and
+//! reports a gap if a subscribe has returned since.
+
+use super::Routes;
+use super::interest::{Entries, PeerInterest};
+use super::scheduler::Content;
+use super::session::Session;
+use super::subscribing::PATIENCE;
+use super::target::{OPAQUE, Target};
+use crate::stack::event::Unsubscribed;
+use crate::wire::session::{FrameKind, RouteHash};
+use crate::{AckEvent, Cx, Dir, Query, Time, Uuid};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+impl Session {
+    /// Returns whether the peer has been silent for too long, and has messages that it may not want.
+    fn needs_borrowed_table(&self, now: Time) -> bool {
+        self.received == 0
+            && self.interest.is_unknown()
+            && now.since(self.opened_at) >= PATIENCE
+            && self.unconfirmed_topics().next().is_some()
+    }
+}
+
+impl Routes {
+    /// Asks for the tables of the silent peers. Each call asks the next lender, until all have been asked.
+    pub(super) fn request_tables(&mut self, cx: &mut Cx<'_>) {
+        let silent = self.sessions.iter().filter(|(_, s)| s.needs_borrowed_table(cx.now));
+        let silent: Vec<_> = silent.map(|(owner, s)| (*owner, s.last_lender)).collect();
+        for (owner, last_lender) in silent {
+            let next = self.sessions.iter_mut().find(|(peer, session)| {
+                Some(**peer) > last_lender && **peer != cx.local() && session.received > 0
+            });
+            let Some((&lender, session)) = next else { continue };
+            session.send_frame(lender, FrameKind::Borrow { owner }, Bytes::new(), cx);
+            if let Some(session) = self.sessions.get_mut(&owner) {
+                session.last_lender = Some(lender);
+            }
+        }
+    }
+
+    /// Sends this member's copy of the table of `owner` to `borrower`, if it is complete.
+    #[cold]
+    pub(super) fn lend_table(&mut self, borrower: Uuid, owner: Uuid) {
+        let interest = self.sessions.get(&owner).map(|session| &session.interest);
+        let Some(PeerInterest::Complete(table)) = interest.cloned() else { return };
+        let Some(session) = self.sessions.get_mut(&borrower) else { return };
+        // Otherwise repeated requests could queue any number of copies.
+        if session.scheduler.interest_bytes() < self.config.max_credits.0 {
+            session.scheduler.push(Content::Lend { owner, version: table.version }, table.encode());
+        }
+    }
+
+    /// Uses `table` until the snapshot of `owner` has arrived.
+    #[cold]
+    pub(super) fn borrow_table(&mut self, owner: Uuid, table: Entries, cx: &mut Cx<'_>) {
+        self.close_chunk();
+        let Some(session) = self.sessions.get_mut(&owner) else { return };
+        if !session.interest.is_unknown() || owner == cx.local() {
+            return;
+        }
+        let mut topics: BTreeSet<RouteHash> =
+            session.unconfirmed_topics().map(|(route, _)| route).collect();
+        topics.retain(|&route| {
+            let prefixes = cx.ask_above(|reply| Query::TopicPrefixes(route, reply));
+            let Some(prefixes) = prefixes.filter(|_| route != OPAQUE) else { return false };
+            let topic = Target { route, prefixes: prefixes.into(), ..Target::default() };
+            table.entry_for(&topic).is_none()
+        });
+        cx.raise(Dir::Up, AckEvent::Unsubscribed(Box::new(Unsubscribed { peer: owner, topics })));
+
+        session.send_borrowed(owner, table.version, cx);
+        if let PeerInterest::Incomplete { borrowed, .. } = &mut session.interest {
+            *borrowed = Some(table);
+        }
+        self.waiting.streams.wake_all();
+        self.counters.borrowed_tables += 1;
+    }
+}
