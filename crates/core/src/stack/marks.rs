@@ -182,6 +182,10 @@ pub enum Mark {
     SendAwaitsReunitedMembers,
     /// A session opens after a merge, and only the subscriber knows that it may lack messages.
     ReunitedPublisherUnaware,
+    /// A publisher uses another member's copy of the table of a silent peer.
+    TableBorrowed,
+    /// A subscribe has returned that a borrowed table lacks.
+    BorrowedTableOutdated,
     /// A close refuses a synchronous send that flow control has not admitted.
     QueuedSyncSendClosed,
     /// A refused `RSVP_NB` message is forgotten.

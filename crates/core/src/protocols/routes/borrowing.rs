@@ -12,7 +12,7 @@ use super::subscribing::PATIENCE;
 use super::target::{OPAQUE, Target};
 use crate::stack::event::Unsubscribed;
 use crate::wire::session::{FrameKind, RouteHash};
-use crate::{AckEvent, Cx, Dir, Query, Time, Uuid};
+use crate::{AckEvent, Cx, Dir, Mark, Query, Time, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -81,5 +81,6 @@ impl Routes {
         }
         self.waiting.streams.wake_all();
         self.counters.borrowed_tables += 1;
+        cx.mark(Mark::TableBorrowed);
     }
 }

@@ -191,6 +191,7 @@ impl Routes {
             }
             FrameKind::Borrowed { version } => {
                 if version < session.promised_version {
+                    cx.mark(Mark::BorrowedTableOutdated);
                     let late = session.late_subscribes.entry(session.promised_version).or_default();
                     late.add(None, &self.interest, version);
                 }
