@@ -15,6 +15,7 @@ use bytes::Bytes;
 use redb::backends::FileBackend;
 use redb::{
     DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
+    WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -61,6 +62,8 @@ pub(super) struct Database {
     directory: Option<PathBuf>,
     /// The index of the current snapshot's table in [`CHUNKS`].
     current: usize,
+    /// The lowest index that is not purged. [`LOG`] can still have earlier entries.
+    log_start: u64,
     damage: Damage,
 }
 
@@ -216,7 +219,8 @@ impl Database {
         let records = match transaction.open_table(RECORDS) {
             Err(TableError::TableDoesNotExist(_)) if transaction.list_tables()?.count() == 0 => {
                 let journal = Journal::create(journal, salt)?;
-                return Ok((Self { journal, redb, directory, current, damage }, stored));
+                let database = Self { journal, redb, directory, current, log_start: 0, damage };
+                return Ok((database, stored));
             }
             Err(TableError::TableDoesNotExist(_)) => {
                 return Err(format!("{FILE} belongs to another program").into());
@@ -248,11 +252,12 @@ impl Database {
         let generation = generation.ok_or_else(|| damaged("the journal's generation"))?;
         let journal = Journal::open(journal, generation)?;
         stored.vote = journal.changes().vote.or(stored.vote);
-        let mut database = Self { journal, redb, directory, current, damage };
+        let log_start = stored.purged.map_or(0, |last| last.index.saturating_add(1));
+        let mut database = Self { journal, redb, directory, current, log_start, damage };
         // A killed process may have left a record that can be read, but is not synced.
         database.checkpoint(&[])?;
         database.journal.seal()?;
-        for row in database.redb.begin_read()?.open_table(LOG)?.iter()? {
+        for row in database.redb.begin_read()?.open_table(LOG)?.range(log_start..)? {
             let (index, bytes) = row?;
             match decode::<Entry>(bytes.value()) {
                 Some(entry) if entry.is_intact() && entry.log_id.index == index.value() => {
@@ -318,10 +323,13 @@ impl Database {
             transaction.open_table(RECORDS)?.insert(key, bytes)?;
             Ok(())
         };
-        let append = |entries: &[Entry]| -> Result<()> {
+        let mut appended_bytes = 0;
+        let mut append = |entries: &[Entry]| -> Result<()> {
             let mut log = transaction.open_table(LOG)?;
             for entry in entries {
-                log.insert(entry.log_id.index, &encode(entry)[..])?;
+                let encoded = encode(entry);
+                appended_bytes += encoded.len();
+                log.insert(entry.log_id.index, &encoded[..])?;
             }
             Ok(())
         };
@@ -337,6 +345,7 @@ impl Database {
                     transaction.delete_table(CHUNKS[self.current])?;
                     transaction.delete_table(LOG)?;
                     transaction.open_table(LOG)?;
+                    self.log_start = 0;
                     set(FORMAT, &encode(&VERSION))?;
                     set(META, &encode_record(meta))?;
                 }
@@ -346,7 +355,7 @@ impl Database {
                     transaction.open_table(LOG)?.retain_in(*from.., |_, _| false)?
                 }
                 Write::Purge(last) => {
-                    transaction.open_table(LOG)?.retain_in(..=last.index, |_, _| false)?;
+                    self.log_start = last.index.saturating_add(1);
                     set(PURGED, &encode_record(last))?;
                 }
                 Write::Chunk(index, bytes) => {
@@ -369,9 +378,32 @@ impl Database {
                 Write::Close | Write::Probe => {}
             }
         }
+        if appended_bytes > 0 && self.log_start > 0 {
+            self.remove_purged(&transaction, appended_bytes)?;
+        }
         set(GENERATION, &encode_record(&self.journal.next_generation()))?;
         transaction.commit()?;
         self.journal.restart();
+        Ok(())
+    }
+
+    /// Removes the oldest purged entries, a quarter more than `appended_bytes` of them.
+    ///
+    /// New entries thus reuse their pages. If a purge freed all at once, redb would truncate the file, and
+    /// then double it to a length that differs from one snapshot to the next.
+    fn remove_purged(&self, transaction: &WriteTransaction, appended_bytes: usize) -> Result<()> {
+        let mut log = transaction.open_table(LOG)?;
+        let mut budget = appended_bytes + appended_bytes / 4;
+        let mut end = 0;
+        for row in log.range(..self.log_start)? {
+            if budget == 0 {
+                break;
+            }
+            let (index, encoded) = row?;
+            budget = budget.saturating_sub(encoded.value().len());
+            end = index.value() + 1;
+        }
+        log.retain_in(..end, |_, _| false)?;
         Ok(())
     }
 }

@@ -15,7 +15,6 @@ use rgroups::{Channel, ChannelBuilder, CloseError, Config, Map};
 use rgroups_test_support::{Proc, TIMEOUT, duration_or};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -193,15 +192,13 @@ fn measure(instance: &Proc, data_dir: &Path) -> Usage {
     [memory, descriptors, size_of_directory(data_dir) / 1000]
 }
 
-/// Returns the disk space that the files below `path` occupy, as `du` does. Files may disappear meanwhile.
-///
-/// The length of the database says little, because redb extends its file by a hole of the same size.
+/// Returns the total length of the files below `path`. Files may disappear meanwhile.
 fn size_of_directory(path: &Path) -> u64 {
     let mut total = 0;
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => total += size_of_directory(&entry.path()),
-            Ok(metadata) => total += metadata.blocks() * 512,
+            Ok(metadata) => total += metadata.len(),
             Err(_) => {}
         }
     }

@@ -2,11 +2,14 @@
 
 mod flips;
 
+use std::collections::BTreeSet;
+
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use super::database::{Database, FILE};
 use super::{Meta, SimulatedDisk, Write};
 use crate::replica::types::{Entry, LogId, Payload, Vote};
 
@@ -66,4 +69,38 @@ fn power_cut_leaves_the_log_from_before_or_after_the_last_write() {
         }
     }
     assert!((20..130).contains(&torn), "{torn} writes were torn");
+}
+
+#[test]
+fn file_keeps_its_length_from_one_snapshot_to_the_next() {
+    let directory = std::env::temp_dir().join(format!("rgroups-length-{}", std::process::id()));
+    let mut rng = SmallRng::seed_from_u64(1);
+    let (mut database, _) = Database::open_directory(&directory, 0).unwrap();
+    database.commit([reset()].iter()).unwrap();
+    let mut lengths = BTreeSet::new();
+    let mut last = 0;
+    for cycle in 0..40 {
+        for _ in 0..6 {
+            let entries = (last + 1..=last + 1_000)
+                .map(|index| entry(index, rng.random_range(50..150)))
+                .collect();
+            last += 1_000;
+            // The truncation removes nothing, and forces a checkpoint.
+            database.commit([Write::Append(entries), Write::Truncate(last + 1)].iter()).unwrap();
+            if cycle >= 3 {
+                lengths.insert(std::fs::metadata(directory.join(FILE)).unwrap().len());
+            }
+        }
+        let chunk = Write::Chunk(0, vec![0; rng.random_range(10_000..30_000)].into());
+        database.commit([chunk, Write::Purge(entry(last - 10, 0).log_id)].iter()).unwrap();
+        // redb releases the pages of a commit in the following ones.
+        for _ in 0..3 {
+            database.commit([Write::Truncate(last + 1)].iter()).unwrap();
+        }
+    }
+    drop(database);
+    let (_, stored) = Database::open_directory(&directory, 0).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!(indices(&stored.log), Vec::from_iter(last - 9..=last));
+    assert_eq!(lengths.len(), 1, "{lengths:?}");
 }
