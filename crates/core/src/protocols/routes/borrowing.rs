@@ -29,18 +29,27 @@ impl Session {
 }
 
 impl Routes {
-    /// Asks for the tables of the silent peers. Each call asks the next lender, until all have been asked.
+    /// Asks for the tables of the silent peers. The oldest member is asked first, because one that has
+    /// joined recently may lack them too. Each further call asks the next.
     pub(super) fn request_tables(&mut self, cx: &mut Cx<'_>) {
         let silent = self.sessions.iter().filter(|(_, s)| s.needs_borrowed_table(cx.now));
-        let silent: Vec<_> = silent.map(|(owner, s)| (*owner, s.last_lender)).collect();
-        for (owner, last_lender) in silent {
-            let next = self.sessions.iter_mut().find(|(peer, session)| {
-                Some(**peer) > last_lender && **peer != cx.local() && session.received > 0
-            });
-            let Some((&lender, session)) = next else { continue };
-            session.send_frame(lender, FrameKind::Borrow { owner }, Bytes::new(), cx);
-            if let Some(session) = self.sessions.get_mut(&owner) {
-                session.last_lender = Some(lender);
+        let owners: Vec<Uuid> = silent.map(|(owner, _)| *owner).collect();
+        if owners.is_empty() {
+            return;
+        }
+        let mut lenders = cx.group().members().to_vec();
+        lenders.retain(|peer| {
+            *peer != cx.local() && self.sessions.get(peer).is_some_and(|s| s.received > 0)
+        });
+        if lenders.is_empty() {
+            return;
+        }
+        for owner in owners {
+            let Some(session) = self.sessions.get_mut(&owner) else { continue };
+            let lender = lenders[session.table_requests % lenders.len()];
+            session.table_requests += 1;
+            if let Some(session) = self.sessions.get_mut(&lender) {
+                session.send_frame(lender, FrameKind::Borrow { owner }, Bytes::new(), cx);
             }
         }
     }

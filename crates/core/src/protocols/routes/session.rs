@@ -73,8 +73,8 @@ pub(super) struct Session {
     /// Whether the peer is yet to learn that it may lack messages from before this session.
     pub(super) has_lost_messages: bool,
     pub(super) interest: PeerInterest,
-    /// The last member that was asked to [lend](super::borrowing) the table of the peer.
-    pub(super) last_lender: Option<Uuid>,
+    /// How often another member was asked to [lend](super::borrowing) the table of the peer.
+    pub(super) table_requests: usize,
     pub(super) windows: Windows,
     pub(super) scheduler: Scheduler,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -137,7 +137,7 @@ impl Session {
             sent: 0,
             has_lost_messages: false,
             interest: PeerInterest::default(),
-            last_lender: None,
+            table_requests: 0,
             windows: Windows::new(max_credits),
             scheduler,
             unconfirmed: VecDeque::new(),
