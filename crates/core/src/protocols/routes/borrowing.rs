@@ -11,26 +11,25 @@ use super::session::Session;
 use super::subscribing::PATIENCE;
 use super::target::{OPAQUE, Target};
 use crate::stack::event::Unsubscribed;
-use crate::wire::session::{FrameKind, RouteHash};
+use crate::wire::session::RouteHash;
 use crate::{AckEvent, Cx, Dir, Mark, Query, Time, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use bytes::Bytes;
 
 impl Session {
     /// Returns whether the peer has been silent for too long, and has messages that it may not want.
     fn needs_borrowed_table(&self, now: Time) -> bool {
-        self.received == 0
-            && self.interest.is_unknown()
-            && now.since(self.opened_at) >= PATIENCE
+        self.interest.is_unknown()
+            && now.since(self.heard_at) >= PATIENCE
             && self.unconfirmed_topics().next().is_some()
     }
 }
 
 impl Routes {
     /// Asks for the tables of the silent peers. The oldest member is asked first, because one that has
-    /// joined recently may lack them too. Each further call asks the next.
+    /// joined recently may lack them too. After a merge, a whole subgroup may, so each call asks twice as many
+    /// as the previous one, until all have been asked.
     pub(super) fn request_tables(&mut self, cx: &mut Cx<'_>) {
         let silent = self.sessions.iter().filter(|(_, s)| s.needs_borrowed_table(cx.now));
         let owners: Vec<Uuid> = silent.map(|(owner, _)| *owner).collect();
@@ -41,15 +40,16 @@ impl Routes {
         lenders.retain(|peer| {
             *peer != cx.local() && self.sessions.get(peer).is_some_and(|s| s.received > 0)
         });
-        if lenders.is_empty() {
-            return;
-        }
         for owner in owners {
             let Some(session) = self.sessions.get_mut(&owner) else { continue };
-            let lender = lenders[session.table_requests % lenders.len()];
-            session.table_requests += 1;
-            if let Some(session) = self.sessions.get_mut(&lender) {
-                session.send_frame(lender, FrameKind::Borrow { owner }, Bytes::new(), cx);
+            let others = lenders.iter().copied().filter(|lender| *lender != owner);
+            let asked = session.asked_lenders;
+            let next: Vec<Uuid> = others.skip(asked).take(asked + 1).collect();
+            session.asked_lenders += next.len();
+            for lender in next {
+                if let Some(session) = self.sessions.get_mut(&lender) {
+                    session.send_borrow(lender, owner, cx);
+                }
             }
         }
     }
@@ -61,7 +61,7 @@ impl Routes {
         let Some(PeerInterest::Complete(table)) = interest.cloned() else { return };
         let Some(session) = self.sessions.get_mut(&borrower) else { return };
         // Otherwise repeated requests could queue any number of copies.
-        if session.scheduler.interest_bytes() < self.config.max_credits.0 {
+        if session.scheduler.interest_cost() < self.config.max_credits.0 {
             session.scheduler.push(Content::Lend { owner, version: table.version }, table.encode());
         }
     }

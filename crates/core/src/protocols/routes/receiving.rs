@@ -121,6 +121,7 @@ impl Routes {
         }
         let session = self.sessions.get_mut(&peer)?;
         session.received += 1;
+        session.heard_at = cx.now;
         let cost = cost_of(payload.len());
         match kind {
             FrameKind::Chunk(_) => {

@@ -8,6 +8,7 @@
 //! Otherwise each would get its turn just before its deadline, and none would arrive in time.
 
 use super::target::Class;
+use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::types::message::CallRole;
 use crate::wire::session::{FrameKind, HASH_LEN, Label, RouteHash, Scope};
 use crate::{Time, Uuid};
@@ -333,9 +334,10 @@ impl Scheduler {
         self.queues.get(&Some(route)).map_or(0, |queue| queue.bytes)
     }
 
-    /// Returns the unsent bytes of tables and their changes.
-    pub(super) fn interest_bytes(&self) -> u64 {
-        self.queues.get(&None).map_or(0, |queue| queue.bytes)
+    /// Returns the unsent bytes of tables and their changes, with an overhead for each, even if it is empty.
+    pub(super) fn interest_cost(&self) -> u64 {
+        let cost = |queue: &Queue| queue.bytes + queue.entries.len() as u64 * MIN_MESSAGE_COST;
+        self.queues.get(&None).map_or(0, cost)
     }
 
     /// Returns the topics that have unsent messages.

@@ -66,15 +66,16 @@ enum Ping {
 pub(super) struct Session {
     pub(super) id: SessionId,
     max_credits: u64,
-    pub(super) opened_at: Time,
+    /// When the last frame arrived, or else when the session began.
+    pub(super) heard_at: Time,
 
     /// The number of frames that this member has sent.
     sent: u64,
     /// Whether the peer is yet to learn that it may lack messages from before this session.
     pub(super) has_lost_messages: bool,
     pub(super) interest: PeerInterest,
-    /// How often another member was asked to [lend](super::borrowing) the table of the peer.
-    pub(super) table_requests: usize,
+    /// The number of members that were asked to [lend](super::borrowing) the table of the peer.
+    pub(super) asked_lenders: usize,
     pub(super) windows: Windows,
     pub(super) scheduler: Scheduler,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -133,11 +134,11 @@ impl Session {
         Self {
             id,
             max_credits,
-            opened_at: now,
+            heard_at: now,
             sent: 0,
             has_lost_messages: false,
             interest: PeerInterest::default(),
-            table_requests: 0,
+            asked_lenders: 0,
             windows: Windows::new(max_credits),
             scheduler,
             unconfirmed: VecDeque::new(),
@@ -219,16 +220,7 @@ impl Session {
     /// Sends the frames that are due. Returns their number, and that of the replies that have expired.
     pub(super) fn send(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> (u64, u64) {
         let before = self.sent;
-        if self.sent == 0 {
-            self.unconfirmed.push_back(Unconfirmed {
-                number: 0,
-                cost: 0,
-                content: None,
-                is_last: true,
-            });
-            let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
-            self.send_frame(peer, open, Bytes::new(), cx);
-        }
+        self.ensure_open(peer, cx);
         while self.is_report_urgent() {
             self.send_report(peer, frame_len, cx);
         }
@@ -252,6 +244,20 @@ impl Session {
         (self.sent - before, expired)
     }
 
+    /// Sends the first frame, unless it has been sent. It must precede all others.
+    fn ensure_open(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        if self.sent == 0 {
+            self.unconfirmed.push_back(Unconfirmed {
+                number: 0,
+                cost: 0,
+                content: None,
+                is_last: true,
+            });
+            let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
+            self.send_frame(peer, open, Bytes::new(), cx);
+        }
+    }
+
     /// Returns whether few enough bytes of `route` are unsent that a request may follow them. It can no longer
     /// be withdrawn or shed once it is in the scheduler.
     pub(super) fn takes_request(&self, route: RouteHash) -> bool {
@@ -270,8 +276,15 @@ impl Session {
         }
     }
 
+    /// Asks the peer for its copy of the table of `owner`.
+    pub(super) fn send_borrow(&mut self, peer: Uuid, owner: Uuid, cx: &mut Cx<'_>) {
+        self.ensure_open(peer, cx);
+        self.send_frame(peer, FrameKind::Borrow { owner }, Bytes::new(), cx);
+    }
+
     /// Tells the peer that this member skips the topics that this `version` of its table lacks.
     pub(super) fn send_borrowed(&mut self, peer: Uuid, version: u64, cx: &mut Cx<'_>) {
+        self.ensure_open(peer, cx);
         // Until the peer has confirmed the frame, it may lack messages of any topic without knowing that.
         // The frame therefore counts as the first message of all topics in a flush, a close or a reset.
         let skipped = Messages { route: OPAQUE, class: Class::Topic, ..Messages::default() };
@@ -388,13 +401,7 @@ impl Session {
         MIN_LIMIT.min(self.max_credits)
     }
 
-    pub(super) fn send_frame(
-        &mut self,
-        peer: Uuid,
-        kind: FrameKind,
-        payload: Bytes,
-        cx: &mut Cx<'_>,
-    ) {
+    fn send_frame(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) {
         let frame = SessionFrame { session: self.id, number: self.sent, kind };
         self.sent += 1;
         let body = if payload.is_empty() { Body::Empty } else { Body::bytes(payload) };

@@ -417,6 +417,63 @@ fn reset_causes_a_gap_if_the_owner_has_not_learned_of_the_borrowed_table() {
 }
 
 #[test]
+fn request_for_a_table_does_not_replace_the_first_frame_of_a_session() {
+    let mut members = join_beside_a_lagging_member();
+    members.hold_frames_to = Some(2);
+    members.publish(0, 10);
+    members.run(9 * MOMENT);
+
+    // The lender resets its session in the turn in which the request is due.
+    let session = SessionId { view: 2, resets: 1 };
+    let kind = FrameKind::Open { has_lost_messages: false };
+    let frame = Extension::Session(Box::new(SessionFrame { session, number: 0, kind }));
+    let mut message =
+        wire::Message::unicast(members.id(PUBLISHER), Body::Empty).with_extension(frame);
+    message.src = Some(members.id(1).into());
+    let frame =
+        Frame { version: Version::CURRENT, multicast: false, body: FrameBody::Single(message) };
+    let publisher = &mut members.stacks[PUBLISHER];
+    publisher.now += 2 * MOMENT;
+    publisher.stack.receive(publisher.now, NetEvent::Frame { frame, from: None });
+    publisher.run(MOMENT);
+    let kinds: Vec<FrameKind> = publisher.sent().iter().filter_map(kind_of).collect();
+    assert!(
+        matches!(kinds[..], [FrameKind::Open { .. }, FrameKind::Borrow { .. }, ..]),
+        "{kinds:?}"
+    );
+}
+
+#[test]
+fn table_is_borrowed_if_its_owner_falls_silent_during_the_snapshot() {
+    let mut members = join_beside_a_lagging_member();
+    members.install_at(2, &[1, 2, PUBLISHER], &[2]);
+    members.hold_frames_to = Some(2);
+    members.lose = Box::new(|from, to, message| {
+        let is_open = matches!(kind_of(message), Some(FrameKind::Open { .. }));
+        (from, to) == (2, PUBLISHER) && !is_open
+    });
+    members.publish(0, 10);
+    members.run(21 * MOMENT);
+    assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 1);
+}
+
+#[test]
+fn table_is_found_in_few_rounds_if_most_members_lack_it() {
+    // Only the last member has had a view with the owner.
+    const OWNER: usize = 14;
+    let mut members = Members::unconnected(16);
+    members.install_at(1, &[OWNER, 15], &[OWNER, 15]);
+    members.run(MOMENT);
+    let all: Vec<usize> = (0..16).collect();
+    let others: Vec<usize> = (0..16).filter(|member| *member != OWNER).collect();
+    members.install_at(2, &all, &others);
+    members.silence(OWNER);
+    members.publish(0, 10);
+    members.run(41 * MOMENT);
+    assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 1);
+}
+
+#[test]
 fn malformed_frame_resets_the_session_and_delivers_nothing() {
     let payloads: [(FrameKind, &[u8]); 8] = [
         (FrameKind::Chunk(Label::default()), &[0xff, 0xff, 1]),

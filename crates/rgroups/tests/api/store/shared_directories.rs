@@ -318,16 +318,16 @@ fn worker(network: &Config, directory: &Path) -> ChannelBuilder {
 
 /// Returns a worker that holds `original`. `copy` gets the same files, including the lock file.
 async fn hold_and_copy(network: &Config, original: &Path, copy: &Path) -> Channel {
-    let holder = worker(network, original).join("test").await.unwrap();
+    let holder = worker(network, original).join("test").await.expect("joins");
     write(&holder, 1, 1).await;
-    holder.close().await.unwrap();
+    holder.close().await.expect("closes");
     for file in ["store.journal", "store.redb"] {
-        std::fs::copy(original.join(file), copy.join(file)).unwrap();
+        std::fs::copy(original.join(file), copy.join(file)).expect("copies");
     }
-    let holder = worker(network, original).join("test").await.unwrap();
+    let holder = worker(network, original).join("test").await.expect("joins");
     // Windows cannot read a locked file.
     #[cfg(unix)]
-    std::fs::copy(original.join("store.lock"), copy.join("store.lock")).unwrap();
+    std::fs::copy(original.join("store.lock"), copy.join("store.lock")).expect("copies");
     holder
 }
 

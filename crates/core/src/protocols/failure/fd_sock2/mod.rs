@@ -233,8 +233,10 @@ impl FdSock2 {
             cx.mark(Mark::AdoptedSuspicionDelayed);
             // These accusations may have crossed their withdrawal. If they were repeated at once, they
             // could do so again, and circulate forever.
-            self.repeat_after = self.config.suspect_msg_interval;
-            cx.arm_if_idle(REPEAT, cx.now + self.repeat_after);
+            if cx.armed(REPEAT).is_none() {
+                self.repeat_after = self.config.suspect_msg_interval;
+                cx.arm(REPEAT, cx.now + self.repeat_after);
+            }
         }
         if wanted == self.watch.neighbour() {
             return;
