@@ -322,11 +322,8 @@ fn listen(plan: &DiagConfig, local_ip: IpAddr) -> io::Result<TcpListener> {
     let ip = ip.map_err(io::Error::other)?.unwrap_or(local_ip);
     let mut last_error = io::Error::from(ErrorKind::AddrInUse);
     for port in plan.port..=plan.port.saturating_add(plan.port_range) {
-        match std::net::TcpListener::bind((ip, port)) {
-            Ok(l) => {
-                l.set_nonblocking(true)?;
-                return Ok(TcpListener::from_std(l));
-            }
+        match crate::net::tcp::open_listener(SocketAddr::new(ip, port)) {
+            Ok((listener, _)) => return Ok(listener),
             Err(e) => last_error = e,
         }
     }

@@ -409,3 +409,46 @@ fn repeated_client_hello_is_postponed_and_answered_later() {
     client.set_nonblocking(true).unwrap();
     assert!(run(&mut net, &mut tcp(), |_, _| client.peek(&mut [0]).is_ok_and(|n| n > 0)));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn one_of_two_members_that_start_at_once_gets_the_port() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    // No other test uses this address.
+    let at = SocketAddr::from(([127, 99, std::process::id() as u8, 1], 7800));
+    let arrivals = AtomicUsize::new(0);
+    // The threads have to be in `listen` within a microsecond of each other, so they cannot sleep.
+    let meet = |meeting: usize| {
+        arrivals.fetch_add(1, Ordering::SeqCst);
+        let mut spins = 0;
+        while arrivals.load(Ordering::SeqCst) < 2 * meeting {
+            spins += 1;
+            if spins > 10_000 {
+                std::thread::yield_now();
+            }
+        }
+    };
+    let deadline = Instant::now() + Duration::from_secs(2);
+    let rounds = AtomicUsize::new(usize::MAX);
+    let compete = || {
+        let mut wins = Vec::new();
+        while wins.len() < rounds.load(Ordering::SeqCst) {
+            let round = wins.len();
+            meet(2 * round + 1);
+            let listener = super::tcp::open_listener(at);
+            wins.push(listener.is_ok());
+            if Instant::now() > deadline {
+                rounds.store(round + 1, Ordering::SeqCst);
+            }
+            meet(2 * round + 2);
+        }
+        wins
+    };
+    let (first, second) = std::thread::scope(|scope| {
+        let other = scope.spawn(compete);
+        (compete(), other.join().unwrap())
+    });
+    let without_winner = first.iter().zip(&second).filter(|(a, b)| a == b).count();
+    assert_eq!(without_winner, 0, "in {} rounds", first.len());
+}
