@@ -55,13 +55,14 @@ fn was_addressed(history: &History, message: &Message, member: Address) -> bool 
     let views = || history.views.iter().filter(|(at, ..)| *at == message.sender);
     let first = views().rfind(|(_, time, _)| *time < message.start);
     let mut sent = message.start..(message.start.0 + ms(50), 0);
-    // An unordered synchronous send waits until the earlier messages that it covers are ordered. Its
-    // sender delivers it as soon as it is sent.
-    if history.has_total_order
-        && message.is_unordered
-        && let Some((delivered, _)) = message.handled.get(&message.sender)
-    {
-        sent.end = sent.end.max(*delivered);
+    // An unordered synchronous send waits until the earlier messages that it covers are ordered, and the
+    // sender's later messages wait behind it. Its sender delivers it as soon as it is sent.
+    if history.has_total_order {
+        let unordered = history.messages.iter().filter(|other| {
+            other.sender == message.sender && other.is_unordered && other.start <= message.start
+        });
+        let released = unordered.filter_map(|other| other.handled.get(&other.sender));
+        sent.end = released.map(|(delivered, _)| *delivered).fold(sent.end, Time::max);
     }
     let later = views().filter(|(_, time, _)| sent.contains(time));
     first.into_iter().chain(later).all(|(.., members)| members.contains(&member))
