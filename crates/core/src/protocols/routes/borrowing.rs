@@ -24,16 +24,22 @@ impl Session {
             && now.since(self.heard_at) >= PATIENCE
             && self.unconfirmed_topics().next().is_some()
     }
+
+    /// Returns whether the peer is in the middle of sending a table, and has not fallen silent.
+    fn is_lending(&self, now: Time) -> bool {
+        !self.partial_table.is_empty() && now.since(self.heard_at) < PATIENCE
+    }
 }
 
 impl Routes {
     /// Asks for the tables of the silent peers. The oldest member is asked first, because one that has
     /// joined recently may lack them too. After a merge, a whole subgroup may, so each call asks twice as many
-    /// as the previous one, until all have been asked.
+    /// as the previous one. Once all have been asked, it starts again, because one may have got the table since.
     pub(super) fn request_tables(&mut self, cx: &mut Cx<'_>) {
         let silent = self.sessions.iter().filter(|(_, s)| s.needs_borrowed_table(cx.now));
         let owners: Vec<Uuid> = silent.map(|(owner, _)| *owner).collect();
-        if owners.is_empty() {
+        // A table can have megabytes, so a slow transfer must not cause requests for more copies.
+        if owners.is_empty() || self.sessions.values().any(|session| session.is_lending(cx.now)) {
             return;
         }
         let mut lenders = cx.group().members().to_vec();
@@ -43,9 +49,13 @@ impl Routes {
         for owner in owners {
             let Some(session) = self.sessions.get_mut(&owner) else { continue };
             let others = lenders.iter().copied().filter(|lender| *lender != owner);
-            let asked = session.asked_lenders;
-            let next: Vec<Uuid> = others.skip(asked).take(asked + 1).collect();
-            session.asked_lenders += next.len();
+            let asked = &mut session.asked_lenders;
+            if others.clone().all(|lender| asked.contains(&lender)) {
+                asked.clear();
+            }
+            let unasked = others.filter(|lender| !asked.contains(lender));
+            let next: Vec<Uuid> = unasked.take(asked.len() + 1).collect();
+            asked.extend(&next);
             for lender in next {
                 if let Some(session) = self.sessions.get_mut(&lender) {
                     session.send_borrow(lender, owner, cx);

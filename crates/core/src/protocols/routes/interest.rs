@@ -194,6 +194,10 @@ impl Entries {
         self.version = self.version.max(version.unwrap_or(0));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.hashes.is_empty()
+    }
+
     pub(super) fn exceeds_limit(&self) -> bool {
         self.hashes.len() > MAX_PEER_ENTRIES
     }

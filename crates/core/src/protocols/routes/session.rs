@@ -6,7 +6,7 @@
 use super::accounts::Accounts;
 use super::interest::{Entries, OwnInterest, PeerInterest};
 use super::queue_limit::{MIN_LIMIT, QueueLimit};
-use super::scheduler::{Content, Messages, Scheduler};
+use super::scheduler::{Content, Scheduler};
 use super::stalls::Stall;
 use super::subscribing::LateSubscribes;
 use super::target::{Class, OPAQUE, reply_route};
@@ -36,14 +36,43 @@ const BLOCKED_NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 struct Unconfirmed {
     number: u64,
     cost: u64,
-    /// The entry of the scheduler that it is a part of.
-    content: Option<Content>,
-    is_last: bool,
+    kind: UnconfirmedKind,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum UnconfirmedKind {
+    Open,
+    /// The notice of a [borrowed](super::borrowing) table. Until it has arrived, the peer may lack messages of
+    /// any topic without knowing that.
+    Borrowed,
+    /// A part of an entry of the scheduler.
+    Scheduled {
+        content: Content,
+        is_last: bool,
+    },
 }
 
 impl Unconfirmed {
-    fn messages(&self) -> Option<&Messages> {
-        self.content.as_ref()?.messages()
+    /// Returns the topic whose messages the peer may lack without this frame, and the position of the first.
+    /// [`OPAQUE`] stands for any topic.
+    fn topic(&self) -> Option<(RouteHash, u64)> {
+        match &self.kind {
+            UnconfirmedKind::Open => None,
+            UnconfirmedKind::Borrowed => Some((OPAQUE, 0)),
+            UnconfirmedKind::Scheduled { content, .. } => {
+                let messages =
+                    content.messages().filter(|messages| messages.class == Class::Topic)?;
+                Some((messages.route, messages.position))
+            }
+        }
+    }
+
+    fn delays_leave(&self) -> bool {
+        match self.kind {
+            UnconfirmedKind::Open => false,
+            UnconfirmedKind::Borrowed => true,
+            UnconfirmedKind::Scheduled { content, .. } => content.delays_leave(),
+        }
     }
 }
 
@@ -74,8 +103,8 @@ pub(super) struct Session {
     /// Whether the peer is yet to learn that it may lack messages from before this session.
     pub(super) has_lost_messages: bool,
     pub(super) interest: PeerInterest,
-    /// The number of members that were asked to [lend](super::borrowing) the table of the peer.
-    pub(super) asked_lenders: usize,
+    /// The members that were asked to [lend](super::borrowing) the table of the peer.
+    pub(super) asked_lenders: BTreeSet<Uuid>,
     pub(super) windows: Windows,
     pub(super) scheduler: Scheduler,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -138,7 +167,7 @@ impl Session {
             sent: 0,
             has_lost_messages: false,
             interest: PeerInterest::default(),
-            asked_lenders: 0,
+            asked_lenders: BTreeSet::new(),
             windows: Windows::new(max_credits),
             scheduler,
             unconfirmed: VecDeque::new(),
@@ -196,31 +225,29 @@ impl Session {
             || self
                 .unconfirmed
                 .iter()
-                .filter_map(Unconfirmed::messages)
-                .any(|m| m.precedes(position))
+                .filter_map(Unconfirmed::topic)
+                .any(|(_, first)| first < position)
     }
 
     /// Returns the topic of each unconfirmed frame in order, with the number of frames up to it, and then the
     /// topics with unsent messages, with `u64::MAX`.
     pub(super) fn unconfirmed_topics(&self) -> impl Iterator<Item = (RouteHash, u64)> {
         let sent = self.unconfirmed.iter().filter_map(|frame| {
-            let messages = frame.messages().filter(|messages| messages.class == Class::Topic)?;
-            Some((messages.route, frame.number + 1))
+            let (route, _) = frame.topic()?;
+            Some((route, frame.number + 1))
         });
         sent.chain(self.scheduler.topics().map(|route| (route, u64::MAX)))
     }
 
     /// Returns the bytes that delay a leave, and whose arrival the peer has not confirmed.
     pub(super) fn owed_bytes(&self) -> u64 {
-        let owed =
-            self.unconfirmed.iter().filter(|frame| frame.content.is_some_and(|c| c.delays_leave()));
+        let owed = self.unconfirmed.iter().filter(|frame| frame.delays_leave());
         self.scheduler.owed_bytes() + owed.map(|frame| frame.cost).sum::<u64>()
     }
 
     /// Sends the frames that are due. Returns their number, and that of the replies that have expired.
     pub(super) fn send(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> (u64, u64) {
         let before = self.sent;
-        self.ensure_open(peer, cx);
         while self.is_report_urgent() {
             self.send_report(peer, frame_len, cx);
         }
@@ -244,20 +271,6 @@ impl Session {
         (self.sent - before, expired)
     }
 
-    /// Sends the first frame, unless it has been sent. It must precede all others.
-    fn ensure_open(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        if self.sent == 0 {
-            self.unconfirmed.push_back(Unconfirmed {
-                number: 0,
-                cost: 0,
-                content: None,
-                is_last: true,
-            });
-            let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
-            self.send_frame(peer, open, Bytes::new(), cx);
-        }
-    }
-
     /// Returns whether few enough bytes of `route` are unsent that a request may follow them. It can no longer
     /// be withdrawn or shed once it is in the scheduler.
     pub(super) fn takes_request(&self, route: RouteHash) -> bool {
@@ -265,8 +278,7 @@ impl Session {
     }
 
     fn send_ping(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
-        self.last_ping = self.sent;
-        self.send_frame(peer, FrameKind::Ping, Bytes::new(), cx);
+        self.last_ping = self.send_frame(peer, FrameKind::Ping, Bytes::new(), cx);
     }
 
     /// Sends a ping, unless no frame is unconfirmed or an earlier ping will confirm some.
@@ -278,20 +290,13 @@ impl Session {
 
     /// Asks the peer for its copy of the table of `owner`.
     pub(super) fn send_borrow(&mut self, peer: Uuid, owner: Uuid, cx: &mut Cx<'_>) {
-        self.ensure_open(peer, cx);
         self.send_frame(peer, FrameKind::Borrow { owner }, Bytes::new(), cx);
     }
 
     /// Tells the peer that this member skips the topics that this `version` of its table lacks.
     pub(super) fn send_borrowed(&mut self, peer: Uuid, version: u64, cx: &mut Cx<'_>) {
-        self.ensure_open(peer, cx);
-        // Until the peer has confirmed the frame, it may lack messages of any topic without knowing that.
-        // The frame therefore counts as the first message of all topics in a flush, a close or a reset.
-        let skipped = Messages { route: OPAQUE, class: Class::Topic, ..Messages::default() };
-        let (content, cost) = (Some(Content::Chunk(skipped)), cost_of(0));
-        self.unconfirmed.push_back(Unconfirmed { number: self.sent, cost, content, is_last: true });
-        self.in_flight += cost;
-        self.send_frame(peer, FrameKind::Borrowed { version }, Bytes::new(), cx);
+        let number = self.send_frame(peer, FrameKind::Borrowed { version }, Bytes::new(), cx);
+        self.await_confirmation(number, cost_of(0), UnconfirmedKind::Borrowed);
     }
 
     fn send_abandoned(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
@@ -385,10 +390,10 @@ impl Session {
             self.send_abandoned(peer, cx);
             let Some(frame) = self.scheduler.pop(frame_len) else { break };
             let cost = cost_of(frame.payload.len());
-            let (content, is_last) = (Some(frame.content), frame.is_last);
-            self.unconfirmed.push_back(Unconfirmed { number: self.sent, cost, content, is_last });
-            self.in_flight += cost;
-            self.send_frame(peer, frame.kind, frame.payload, cx);
+            let kind =
+                UnconfirmedKind::Scheduled { content: frame.content, is_last: frame.is_last };
+            let number = self.send_frame(peer, frame.kind, frame.payload, cx);
+            self.await_confirmation(number, cost, kind);
         }
         let released = self.in_flight - before;
         self.queue_limit.record_release(released);
@@ -401,7 +406,24 @@ impl Session {
         MIN_LIMIT.min(self.max_credits)
     }
 
-    fn send_frame(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) {
+    /// Sends a frame, and returns its number. The first one is preceded by `Open`.
+    fn send_frame(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) -> u64 {
+        if self.sent == 0 {
+            let open = FrameKind::Open { has_lost_messages: self.has_lost_messages };
+            self.transmit(peer, open, Bytes::new(), cx);
+            self.await_confirmation(0, 0, UnconfirmedKind::Open);
+        }
+        let number = self.sent;
+        self.transmit(peer, kind, payload, cx);
+        number
+    }
+
+    fn await_confirmation(&mut self, number: u64, cost: u64, kind: UnconfirmedKind) {
+        self.unconfirmed.push_back(Unconfirmed { number, cost, kind });
+        self.in_flight += cost;
+    }
+
+    fn transmit(&mut self, peer: Uuid, kind: FrameKind, payload: Bytes, cx: &mut Cx<'_>) {
         let frame = SessionFrame { session: self.id, number: self.sent, kind };
         self.sent += 1;
         let body = if payload.is_empty() { Body::Empty } else { Body::bytes(payload) };
@@ -460,9 +482,8 @@ impl Session {
         for frame in self.unconfirmed.drain(..confirmed) {
             self.has_lost_messages = false;
             self.in_flight -= frame.cost;
-            if let Some(Content::Snapshot { version } | Content::Subscribe { version }) =
-                frame.content
-                && frame.is_last
+            if let UnconfirmedKind::Scheduled { content, is_last: true } = frame.kind
+                && let Content::Snapshot { version } | Content::Subscribe { version } = content
             {
                 self.confirmed_version = self.confirmed_version.max(version);
             }

@@ -8,13 +8,15 @@ use crate::testing::test_stack::TestStack;
 use crate::types::capabilities::{DIRECT_ROUTES, tagged};
 use crate::types::send::SendRequest;
 use crate::wire::route::{RouteFrame, RouteKind};
-use crate::wire::session::{FrameKind, Label, SessionFrame};
+use crate::wire::session::{FrameKind, Label, SessionFrame, write_hashes};
 use crate::wire::{self, Body, Extension, Frame, FrameBody, Version};
 use crate::{Command, OpId, OpResult, SendRefusal, View};
 use alloc::boxed::Box;
+use alloc::rc::Rc;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec;
+use core::cell::Cell;
 
 const MAX_CREDITS: u64 = 100_000;
 const PUBLISHER: usize = 0;
@@ -172,6 +174,18 @@ impl Members {
                 }
             }
         }
+    }
+
+    /// Passes a frame to the publisher as if `from` had sent it.
+    fn forge(&mut self, from: usize, frame: SessionFrame, body: Body) {
+        let extension = Extension::Session(Box::new(frame));
+        let mut message =
+            wire::Message::unicast(self.id(PUBLISHER), body).with_extension(extension);
+        message.src = Some(self.id(from).into());
+        let body = FrameBody::Single(message);
+        let frame = Frame { version: Version::CURRENT, multicast: false, body };
+        let TestStack { stack, now, .. } = &mut self.stacks[PUBLISHER];
+        stack.receive(*now, NetEvent::Frame { frame, from: None });
     }
 
     fn observe(&mut self, member: usize) {
@@ -426,15 +440,9 @@ fn request_for_a_table_does_not_replace_the_first_frame_of_a_session() {
     // The lender resets its session in the turn in which the request is due.
     let session = SessionId { view: 2, resets: 1 };
     let kind = FrameKind::Open { has_lost_messages: false };
-    let frame = Extension::Session(Box::new(SessionFrame { session, number: 0, kind }));
-    let mut message =
-        wire::Message::unicast(members.id(PUBLISHER), Body::Empty).with_extension(frame);
-    message.src = Some(members.id(1).into());
-    let frame =
-        Frame { version: Version::CURRENT, multicast: false, body: FrameBody::Single(message) };
+    members.stacks[PUBLISHER].now += 2 * MOMENT;
+    members.forge(1, SessionFrame { session, number: 0, kind }, Body::Empty);
     let publisher = &mut members.stacks[PUBLISHER];
-    publisher.now += 2 * MOMENT;
-    publisher.stack.receive(publisher.now, NetEvent::Frame { frame, from: None });
     publisher.run(MOMENT);
     let kinds: Vec<FrameKind> = publisher.sent().iter().filter_map(kind_of).collect();
     assert!(
@@ -471,6 +479,59 @@ fn table_is_found_in_few_rounds_if_most_members_lack_it() {
     members.publish(0, 10);
     members.run(41 * MOMENT);
     assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 1);
+}
+
+#[test]
+fn lender_is_asked_again_and_none_is_skipped_when_one_leaves() {
+    const OWNER: usize = 3;
+    for first_lender_leaves in [false, true] {
+        let mut members = Members::unconnected(4);
+        members.install_at(2, &[1, 2, OWNER, PUBLISHER], &[1, 2, PUBLISHER]);
+        members.silence(OWNER);
+        members.publish(0, 10);
+        members.run(if first_lender_leaves { 15 * MOMENT } else { 45 * MOMENT });
+        assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 0);
+
+        // Only now does member 2 learn the table.
+        members.lose = Box::new(|from, to, _| [from, to].contains(&OWNER) && from != 2 && to != 2);
+        members.install_at(2, &[1, 2, OWNER, PUBLISHER], &[OWNER]);
+        if first_lender_leaves {
+            members.install_at(3, &[2, OWNER, PUBLISHER], &[2, OWNER, PUBLISHER]);
+        }
+        members.run(if first_lender_leaves { 10 * MOMENT } else { 20 * MOMENT });
+        assert_eq!(members.gauge(PUBLISHER, "borrowed_tables"), 1, "{first_lender_leaves}");
+    }
+}
+
+#[test]
+fn no_other_table_is_requested_while_one_arrives() {
+    let mut members = join_beside_a_lagging_member();
+    members.hold_frames_to = Some(2);
+    members.publish(0, 10);
+    // The lender's own frames are lost from its first `Lend` on, and this test sends them slowly instead.
+    let first_lend = Rc::new(Cell::new(None));
+    let seen = Rc::clone(&first_lend);
+    members.lose = Box::new(move |from, to, message| {
+        if let Some(Extension::Session(frame)) = message.headers.extension_of(ProtId::FORK)
+            && matches!(frame.kind, FrameKind::Lend { .. })
+        {
+            seen.set(seen.get().or(Some(**frame)));
+        }
+        (from, to) == (1, PUBLISHER) && seen.get().is_some()
+    });
+    members.run(11 * MOMENT);
+    let mut frame = first_lend.get().unwrap();
+    let requests = |members: &mut Members, duration| {
+        members.stacks[PUBLISHER].run(duration);
+        let sent = members.stacks[PUBLISHER].sent();
+        sent.iter().filter(|m| matches!(kind_of(m), Some(FrameKind::Borrow { .. }))).count()
+    };
+    for _ in 0..8 {
+        members.forge(1, frame, Body::bytes(write_hashes([frame.number + 100].into_iter())));
+        frame.number += 1;
+        assert_eq!(requests(&mut members, 4 * MOMENT), 0);
+    }
+    assert_ne!(requests(&mut members, 20 * MOMENT), 0, "the lender has fallen silent");
 }
 
 #[test]
