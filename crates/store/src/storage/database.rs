@@ -49,6 +49,9 @@ const GENERATION: u64 = 5;
 
 const VERSION: u32 = 2;
 const CACHE_BYTES: usize = 8_000_000;
+/// The purged entries that are kept for their pages to be reused, in bytes. This exceeds the log between two
+/// snapshots of a small store.
+const MAX_PURGED_BYTES: usize = 12_000_000;
 /// How often the opening of a locked file is tried, because its previous user may be closing it.
 const OPEN_ATTEMPTS: u32 = 10;
 const OPEN_INTERVAL: Duration = Duration::from_millis(100);
@@ -357,6 +360,7 @@ impl Database {
                 Write::Purge(last) => {
                     self.log_start = last.index.saturating_add(1);
                     set(PURGED, &encode_record(last))?;
+                    self.limit_purged(&transaction)?;
                 }
                 Write::Chunk(index, bytes) => {
                     if *index == 0 {
@@ -384,6 +388,25 @@ impl Database {
         set(GENERATION, &encode_record(&self.journal.next_generation()))?;
         transaction.commit()?;
         self.journal.restart();
+        Ok(())
+    }
+
+    /// Removes the purged entries that exceed [`MAX_PURGED_BYTES`], since no new entries may follow.
+    fn limit_purged(&self, transaction: &WriteTransaction) -> Result<()> {
+        let mut log = transaction.open_table(LOG)?;
+        let mut bytes = 0;
+        let mut last_removed = None;
+        for row in log.range(..self.log_start)?.rev() {
+            let (index, encoded) = row?;
+            bytes += encoded.value().len();
+            if bytes > MAX_PURGED_BYTES {
+                last_removed = Some(index.value());
+                break;
+            }
+        }
+        if let Some(last) = last_removed {
+            log.retain_in(..=last, |_, _| false)?;
+        }
         Ok(())
     }
 
@@ -430,5 +453,22 @@ mod tests {
             let message = loaded.unwrap_err().to_string();
             assert!(message.starts_with(&format!("{writer} version of rgroups")), "{message}");
         }
+    }
+
+    #[test]
+    fn large_purge_frees_its_entries_without_further_writes() {
+        use crate::storage::tests::{entry, reset};
+
+        let directory = std::env::temp_dir().join(format!("rgroups-purge-{}", std::process::id()));
+        let (mut database, _) = Database::open_directory(&directory, 0).unwrap();
+        let entries = (1..=30).map(|index| entry(index, 1_000_000)).collect();
+        database.commit([reset(), Write::Append(entries)].iter()).unwrap();
+        database.commit([Write::Purge(entry(28, 0).log_id)].iter()).unwrap();
+
+        let log = database.redb.begin_read().unwrap().open_table(LOG).unwrap();
+        let rows: Vec<u64> = log.iter().unwrap().map(|row| row.unwrap().0.value()).collect();
+        drop((log, database));
+        std::fs::remove_dir_all(directory).unwrap();
+        assert_eq!(rows, Vec::from_iter(18..=30));
     }
 }
