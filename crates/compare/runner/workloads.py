@@ -138,13 +138,13 @@ def rpc() -> Setup:
 
 def paced() -> Setup:
     rows = [
+        Row("1 to 3, 256 B at 1,000/s", [Job(PUBLISH, 0, 0, 256, rate=1000)], LATENCY_FIGURES),
         Row(
-            "1 to 3, 256 B at 1,000/s",
-            [Job(PUBLISH, 0, 0, 256, rate=1000)],
+            "1 to 3, 256 B at 20,000/s",
+            [Job(PUBLISH, 0, 0, 256, rate=20_000)],
             LATENCY_FIGURES,
-            headline="median latency at 1,000 messages per second",
+            headline="median latency at 20,000 messages per second",
         ),
-        Row("1 to 3, 256 B at 20,000/s", [Job(PUBLISH, 0, 0, 256, rate=20_000)], LATENCY_FIGURES),
     ]
     return Setup([*ENCRYPTED, "nats-asap-tls", "nats-tls", *PLAIN, "nats-asap"], ONE_TO_THREE, rows)
 
