@@ -44,7 +44,7 @@ impl Routes {
         }
         let mut lenders = cx.group().members().to_vec();
         lenders.retain(|peer| {
-            *peer != cx.local() && self.sessions.get(peer).is_some_and(|s| s.received > 0)
+            *peer != cx.local() && self.sessions.get(peer).is_some_and(Session::may_lend)
         });
         for owner in owners {
             let Some(session) = self.sessions.get_mut(&owner) else { continue };

@@ -105,6 +105,8 @@ pub(super) struct Session {
     pub(super) interest: PeerInterest,
     /// The members that were asked to [lend](super::borrowing) the table of the peer.
     pub(super) asked_lenders: BTreeSet<Uuid>,
+    /// The value of `received` when the peer was last asked to lend a table.
+    received_before_borrow: u64,
     pub(super) windows: Windows,
     pub(super) scheduler: Scheduler,
     unconfirmed: VecDeque<Unconfirmed>,
@@ -168,6 +170,7 @@ impl Session {
             has_lost_messages: false,
             interest: PeerInterest::default(),
             asked_lenders: BTreeSet::new(),
+            received_before_borrow: 0,
             windows: Windows::new(max_credits),
             scheduler,
             unconfirmed: VecDeque::new(),
@@ -288,8 +291,15 @@ impl Session {
         }
     }
 
+    /// Returns whether the peer has sent a frame, also since it was last asked for a table. One that pauses
+    /// would otherwise find many requests, and answer each with a copy.
+    pub(super) fn may_lend(&self) -> bool {
+        self.received > self.received_before_borrow
+    }
+
     /// Asks the peer for its copy of the table of `owner`.
     pub(super) fn send_borrow(&mut self, peer: Uuid, owner: Uuid, cx: &mut Cx<'_>) {
+        self.received_before_borrow = self.received;
         self.send_frame(peer, FrameKind::Borrow { owner }, Bytes::new(), cx);
     }
 

@@ -504,6 +504,18 @@ fn lender_is_asked_again_and_none_is_skipped_when_one_leaves() {
 }
 
 #[test]
+fn lender_that_does_not_respond_is_asked_once() {
+    let mut members = join_beside_a_lagging_member();
+    members.hold_frames_to = Some(2);
+    members.publish(0, 10);
+    members.run(5 * MOMENT);
+    let publisher = &mut members.stacks[PUBLISHER];
+    publisher.run(Duration::from_secs(10));
+    let kinds = publisher.sent().into_iter().filter_map(|message| kind_of(&message));
+    assert_eq!(kinds.filter(|kind| matches!(kind, FrameKind::Borrow { .. })).count(), 1);
+}
+
+#[test]
 fn no_other_table_is_requested_while_one_arrives() {
     let mut members = join_beside_a_lagging_member();
     members.hold_frames_to = Some(2);

@@ -274,9 +274,18 @@ impl Publisher {
         let (sender, route, start) = (self.channel.address(), self.route, self.run.now());
         let messages = &mut self.run.state().0.messages;
         let handled = BTreeMap::new();
-        let is_unordered = route == Route::Raw && !raw_flags(messages.len()).is_empty();
+        let flags = if route == Route::Raw { raw_flags(messages.len()) } else { Flags::empty() };
+        let (is_unordered, is_oob) = (!flags.is_empty(), flags == Flags::OOB);
         let accepted = None;
-        messages.push(history::Message { sender, route, is_unordered, start, accepted, handled });
+        messages.push(history::Message {
+            sender,
+            route,
+            is_unordered,
+            is_oob,
+            start,
+            accepted,
+            handled,
+        });
         messages.len() - 1
     }
 
