@@ -35,10 +35,14 @@ pub enum Mark {
     UnreliableMulticastInSegments,
     /// One sample replaces a round-trip time estimate that a pause had inflated.
     RoundTripEstimateRestarted,
+    /// A multicast request for the address of a member was not answered, so other members are asked.
+    AddressRequestedByUnicast,
 
     // Failure detection
     /// FD_SOCK2 delays the repetition of a suspicion that may have crossed its withdrawal.
     AdoptedSuspicionDelayed,
+    /// FD_SOCK2 suspects the member to which it is connecting, because an earlier connection to it broke.
+    SuspicionEndsSearch,
     /// FD_SOCK2 drops another member's suspicion, which was neither repeated nor withdrawn.
     ReportedSuspicionExpired,
     /// A link check is dropped because nothing has continued it.
@@ -110,6 +114,8 @@ pub enum Mark {
     // Flow control and fragmentation
     /// A credit request proves no loss, because GMS defers multicasts for a pending view.
     CreditRequestDuringPendingView,
+    /// A member whose credit or acknowledgement is overdue is told the last seqno by unicast.
+    OverdueMemberPolled,
     /// A message above the maximum credit is refused although it would be charged to no account.
     UnchargedMessageTooLarge,
     /// A withdrawal removes queued fragments that precede the one with the send token.
@@ -149,6 +155,8 @@ pub enum Mark {
     HeldOrderedTailReported,
     /// `FlushIncomplete` names an author that was a member only in skipped views.
     AuthorOfSkippedViewReported,
+    /// After a merge, a member of this partition forwards a message again that this member has delivered.
+    OwnSideForwardsAgain,
     /// A message without loopback in an ordered run is reported to state transfer as skipped.
     OrderedRunSkipsLoopback,
     /// A multicast that a view has released queues behind those that must be forwarded again.

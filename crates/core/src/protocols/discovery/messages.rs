@@ -9,7 +9,7 @@ use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
-use crate::{Cx, Message, Mutant, Uuid, ViewChange, wire};
+use crate::{Cx, Mark, Message, Mutant, Uuid, ViewChange, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -67,7 +67,17 @@ impl Discovery {
         {
             self.request(Recipient::Member(coordinator), Some(wanted), false, cx);
         } else {
+            // IP multicast may have failed, and its unicast copies cannot reach an unknown address.
+            let is_repeated = |m: &Uuid| {
+                let is_pending = group.pending_view.as_ref().is_some_and(|view| view.contains(*m));
+                (group.is_member(*m) || is_pending) && !self.address_lookup.is_first_request(*m)
+            };
+            let doubts_multicast = self.requests_reach_all() && wanted.iter().any(is_repeated);
             self.ask_for(Some(wanted), cx);
+            if doubts_multicast {
+                cx.mark(Mark::AddressRequestedByUnicast);
+                self.ask_members(Some(wanted), cx);
+            }
         }
     }
 
@@ -79,6 +89,11 @@ impl Discovery {
         if self.requests_reach_all() || self.multicasts() && wanted.is_none() {
             return;
         }
+        self.ask_members(wanted, cx);
+    }
+
+    /// Sends a request to the coordinator, a few other members, and the `wanted` ones with a known address.
+    fn ask_members(&mut self, wanted: Option<&[Uuid]>, cx: &mut Cx<'_>) {
         let group = cx.group();
         let is_reachable = |m: &Uuid| *m != group.local && group.addresses.physical(*m).is_some();
         let direct: Vec<Uuid> =

@@ -39,10 +39,10 @@ pub(super) struct DeliveryState {
     former: BTreeSet<Uuid>,
     /// Members of the view that were the sequencer of any earlier view and are not now.
     past_sequencers: BTreeSet<Uuid>,
-    /// Members that a merge brought back and from which no new message has been delivered since.
-    /// Until then, the messages that they forward again may be ones that this partition has already
-    /// delivered.
-    rejoined_by_merge: BTreeSet<Uuid>,
+    /// The members from which no new message has been delivered since a merge. Until then, they may forward
+    /// a message again that only this partition has delivered. That includes the members of this partition,
+    /// which may have missed its last ordered messages.
+    silent_since_merge: BTreeSet<Uuid>,
     /// Removed members whose discarded messages were reported in this view.
     reported: BTreeSet<Uuid>,
     /// For each member, the number of the view since which it has shared this member's views.
@@ -183,8 +183,10 @@ impl DeliveryState {
         for member in view.members.iter() {
             self.together_since.entry(*member).or_insert(view.id.id);
         }
-        self.rejoined_by_merge.retain(|m| view.contains(*m));
-        self.rejoined_by_merge.extend(view.reunited.iter());
+        self.silent_since_merge.retain(|m| view.contains(*m));
+        if !view.reunited.is_empty() {
+            self.silent_since_merge.extend(view.members.iter());
+        }
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
@@ -547,7 +549,13 @@ impl Sequencer {
         if !awaited || !is_new() {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
-            if self.delivering.rejoined_by_merge.contains(&sender) {
+            if !own && self.delivering.silent_since_merge.contains(&sender) {
+                let local = cx.local();
+                cx.mark_if(Mark::OwnSideForwardsAgain, || {
+                    self.view
+                        .as_ref()
+                        .is_some_and(|view| view.is_merge() && view.from_same_view(local, sender))
+                });
                 cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
             }
             if !own && !partial && capabilities::is_rgroups(sender) {
@@ -555,7 +563,7 @@ impl Sequencer {
             }
             return false;
         }
-        self.delivering.rejoined_by_merge.remove(&sender);
+        self.delivering.silent_since_merge.remove(&sender);
         if own
             && !partial
             && let Some(view) = &self.view

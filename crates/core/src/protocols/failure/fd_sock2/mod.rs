@@ -373,6 +373,13 @@ impl FdSock2 {
     fn on_failure_evidence(&mut self, member: Uuid, why: Evidence, cx: &mut Cx<'_>) {
         let backoff = self.cleared.get(&member).map(|c| c.backoff_until);
         let watched = self.watch.neighbour() == Some(member);
+        if watched {
+            // The evidence may come from another connection, while the search for this one continues.
+            cx.mark_if(Mark::SuspicionEndsSearch, || {
+                self.searches.iter().any(PortScan::is_for_watch)
+            });
+            self.give_up_search(member, ScanPurpose::Watch, cx);
+        }
         if let Some(until) = backoff.filter(|until| cx.now < *until) {
             if watched {
                 self.wait(member, until.since(cx.now), cx);
@@ -885,6 +892,11 @@ impl Protocol for FdSock2 {
         check.timer(matches!(self.watch, Watch::Waiting { .. }), RETRY, "the next search");
         for search in &self.searches {
             check.timer(true, TimerKey(SEARCH + search.conn.0), "a connection attempt");
+            let is_awaited = self.watch == Watch::Searching { neighbour: search.member };
+            check.require(
+                is_awaited || !search.is_for_watch(),
+                "only the neighbour is to be watched",
+            );
         }
         if let Watch::Searching { neighbour } = self.watch {
             let is_searched = self.searches.iter().any(|search| search.member == neighbour);

@@ -58,6 +58,10 @@ pub(super) struct PortScan {
 const TRIES: u8 = 3;
 
 impl PortScan {
+    pub(super) fn is_for_watch(&self) -> bool {
+        self.purpose == ScanPurpose::Watch
+    }
+
     /// Starts at the first port. `transport` is the address of the member's transport.
     pub(super) fn new(member: Uuid, transport: SocketAddr, purpose: ScanPurpose) -> Self {
         let (conn, absent) = (ConnId(0), true);

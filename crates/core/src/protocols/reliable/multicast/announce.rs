@@ -19,7 +19,8 @@ use crate::types::message::is_membership_message;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Flags, Header};
 use crate::{
-    Batch, Cx, Dir, Duration, FlowEvent, Group, Message, Mutant, Time, TimerKey, Trace, Uuid, wire,
+    Batch, Cx, Dir, Duration, FlowEvent, Group, Mark, Message, Mutant, Time, TimerKey, Trace, Uuid,
+    wire,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -267,12 +268,18 @@ impl ReliableMulticast {
         cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
     }
 
+    /// Returns whether all members are known to have the last multicast that needs a confirmation.
+    fn is_tail_stable(&self, cx: &Cx<'_>) -> bool {
+        let state = &self.send_state;
+        state.to_confirm.wrapping_sub(state.window.low()) <= 0
+            || cx.mutant(Mutant::TailNotConfirmed)
+    }
+
     /// Polls the members that have not confirmed this member's last multicast, until all have.
     fn poll_unconfirmed(&mut self, cx: &mut Cx<'_>) {
         let Announcing::Confirming(confirmed) = &self.send_state.announcing else { return };
         let last = self.send_state.to_confirm;
-        let stable = last.wrapping_sub(self.send_state.window.low()) <= 0;
-        let stable = stable || cx.mutant(Mutant::TailNotConfirmed);
+        let stable = self.is_tail_stable(cx);
         let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
         let (rgroups, jgroups): (Vec<Uuid>, Vec<Uuid>) = cx
             .group()
@@ -305,18 +312,29 @@ impl ReliableMulticast {
         cx.send_down(m);
     }
 
-    /// Restarts the announcements because a member's response is overdue. The last messages and all
-    /// their announcements may have been lost.
-    pub(super) fn restart_announcements(&mut self, cx: &mut Cx<'_>) {
+    /// Restarts the announcements because the responses of the `overdue` members are. The last messages and
+    /// all their announcements may have been lost.
+    pub(super) fn restart_announcements(&mut self, overdue: &[Uuid], cx: &mut Cx<'_>) {
         let left = match self.send_state.announcing {
             // The current burst will be announced when it ends.
             Announcing::Sending => return,
             Announcing::Idle | Announcing::Confirming(_) => ANNOUNCEMENTS,
             Announcing::Remaining(n) => n.max(ANNOUNCEMENTS),
         };
-        if self.settings.announces {
-            self.send_state.announcing = Announcing::Remaining(left);
-            self.announce(cx);
+        if !self.settings.announces {
+            return;
+        }
+        self.send_state.announcing = Announcing::Remaining(left);
+        self.announce(cx);
+        if self.is_tail_stable(cx) {
+            return;
+        }
+        // Each restart postpones the polls, which are the only announcements that do not need IP multicast.
+        for &member in overdue {
+            if member != cx.local() && capabilities::is_rgroups(member) {
+                cx.mark(Mark::OverdueMemberPolled);
+                request_confirmation(member, cx.local(), self.send_state.to_confirm, cx);
+            }
         }
     }
 

@@ -89,7 +89,7 @@ impl ReliableMulticast {
             }
             Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
             Event::Stability(StabilityEvent::Stable(_)) => {}
-            Event::Ack(AckEvent::Unacknowledged(_)) => self.restart_announcements(cx),
+            Event::Ack(AckEvent::Unacknowledged(by)) => self.restart_announcements(by, cx),
             Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
             Event::Ack(AckEvent::ReceiptArrived(by)) => self.receive_receipt(*by, cx),
             Event::Ack(AckEvent::ReceiptRequested { id, to }) => {
