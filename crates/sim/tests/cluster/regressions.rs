@@ -100,3 +100,11 @@ fn shrinking_keeps_the_events_that_a_mark_needs() {
     assert_eq!(shrunk.script(), ["0s start A"]);
     assert!(shrunk.to_string().starts_with("reaches sole-member-gets-no-state\n"));
 }
+
+#[test]
+fn lone_members_merge_synchronously_while_multicast_fails() {
+    let text = include_str!("../regressions/lone-members-merge-while-multicast-fails.txt");
+    let (_, transcript) = swarm::run_configuration(&text.parse().unwrap(), true);
+    assert!(transcript.iter().any(|line| line.contains("view merge")));
+    assert_eq!(transcript.iter().find(|line| line.contains("is not synchronous")), None);
+}

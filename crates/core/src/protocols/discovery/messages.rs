@@ -9,7 +9,7 @@ use crate::types::capabilities::is_observer;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
-use crate::{Cx, Mark, Message, Mutant, Uuid, ViewChange, wire};
+use crate::{Cx, Group, Mark, Message, Mutant, Uuid, ViewChange, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,6 +38,11 @@ pub(super) enum Recipient {
     Seed(SocketAddr),
     /// This member. Any other process at its address drops the request.
     Member(Uuid),
+}
+
+/// Returns whether `member` is in the installed view or in the pending one.
+fn is_or_becomes_member(group: &Group, member: Uuid) -> bool {
+    group.is_member(member) || group.pending_view.as_ref().is_some_and(|view| view.contains(member))
 }
 
 impl Discovery {
@@ -69,8 +74,7 @@ impl Discovery {
         } else {
             // IP multicast may have failed, and its unicast copies cannot reach an unknown address.
             let is_repeated = |m: &Uuid| {
-                let is_pending = group.pending_view.as_ref().is_some_and(|view| view.contains(*m));
-                (group.is_member(*m) || is_pending) && !self.address_lookup.is_first_request(*m)
+                is_or_becomes_member(group, *m) && !self.address_lookup.is_first_request(*m)
             };
             let doubts_multicast = self.requests_reach_all() && wanted.iter().any(is_repeated);
             self.ask_for(Some(wanted), cx);
@@ -104,6 +108,10 @@ impl Discovery {
         } else {
             (group.members().iter().skip(1).copied().collect(), ADDRESS_SOURCES)
         };
+        // A member may be alone until it has installed a merged view, for which it needs the addresses.
+        if let Some(pending) = &group.pending_view {
+            sources.extend(pending.members.iter().filter(|m| !group.is_member(**m)));
+        }
         sources.retain(is_reachable);
         cx.rng().shuffle(&mut sources);
         for source in sources.into_iter().take(count).chain(coordinator) {
@@ -178,7 +186,7 @@ impl Discovery {
                 .map(|(m, _)| m)
                 .filter(|m| *m != local && *m != to && !is_observer(*m))
                 .filter(|m| wanted.is_none_or(|w| w.contains(m)))
-                .filter(|m| cx.is_member(*m))
+                .filter(|m| is_or_becomes_member(cx.group(), *m))
                 .collect();
             descriptions.extend(others.into_iter().map(|m| self.describe(m, cx)));
         }

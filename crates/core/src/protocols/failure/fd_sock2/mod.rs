@@ -374,20 +374,17 @@ impl FdSock2 {
         let backoff = self.cleared.get(&member).map(|c| c.backoff_until);
         let watched = self.watch.neighbour() == Some(member);
         if watched {
-            // The evidence may come from another connection, while the search for this one continues.
+            // The evidence may come from an earlier connection, while another is open or being made.
             cx.mark_if(Mark::SuspicionEndsSearch, || {
                 self.searches.iter().any(PortScan::is_for_watch)
             });
-            self.give_up_search(member, ScanPurpose::Watch, cx);
+            self.stop_watching(cx);
         }
         if let Some(until) = backoff.filter(|until| cx.now < *until) {
             if watched {
                 self.wait(member, until.since(cx.now), cx);
             }
             return;
-        }
-        if watched {
-            self.watch = Watch::None;
         }
         let by = cx.local();
         self.suspects.insert(member, Suspicion { member, by, why });

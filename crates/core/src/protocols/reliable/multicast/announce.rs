@@ -315,17 +315,19 @@ impl ReliableMulticast {
     /// Restarts the announcements because the responses of the `overdue` members are. The last messages and
     /// all their announcements may have been lost.
     pub(super) fn restart_announcements(&mut self, overdue: &[Uuid], cx: &mut Cx<'_>) {
-        let left = match self.send_state.announcing {
-            // The current burst will be announced when it ends.
-            Announcing::Sending => return,
-            Announcing::Idle | Announcing::Confirming(_) => ANNOUNCEMENTS,
-            Announcing::Remaining(n) => n.max(ANNOUNCEMENTS),
-        };
         if !self.settings.announces {
             return;
         }
-        self.send_state.announcing = Announcing::Remaining(left);
-        self.announce(cx);
+        let left = match self.send_state.announcing {
+            // The current burst will be announced when it ends.
+            Announcing::Sending => None,
+            Announcing::Idle | Announcing::Confirming(_) => Some(ANNOUNCEMENTS),
+            Announcing::Remaining(n) => Some(n.max(ANNOUNCEMENTS)),
+        };
+        if let Some(left) = left {
+            self.send_state.announcing = Announcing::Remaining(left);
+            self.announce(cx);
+        }
         if self.is_tail_stable(cx) {
             return;
         }
