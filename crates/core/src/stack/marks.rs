@@ -55,6 +55,8 @@ pub enum Mark {
     // Membership
     /// A coordinator sends the join response that its predecessor did not.
     JoinerOfPredecessorAnswered,
+    /// The leader of a merge leaves while it waits for a response, and tells the representatives.
+    LeavingLeaderCancelsMerge,
     /// A coordinator announces a joiner that it knows only from its predecessor's pending view.
     JoinerOfPendingViewInherited,
     /// The join request of a removed member is challenged instead of granted.

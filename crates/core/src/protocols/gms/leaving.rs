@@ -63,6 +63,7 @@ impl Gms {
             }
             Role::Member | Role::Coordinator => {
                 self.requests.forget_joiners();
+                self.cancel_unfinished_merge(cx);
                 self.start_leaving(cx);
                 if self.acks.is_none() {
                     self.request_leave_now(cx);

@@ -236,6 +236,16 @@ impl Gms {
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
     }
 
+    /// Cancels the merge if this member leads it, and is about to leave without all responses. The
+    /// representatives would otherwise admit no joiner and refuse other merges until their timeout.
+    pub(super) fn cancel_unfinished_merge(&mut self, cx: &mut Cx<'_>) {
+        let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
+        if lead.is_some_and(|lead| !lead.awaited.is_empty()) {
+            cx.mark(crate::Mark::LeavingLeaderCancelsMerge);
+            self.cancel_merge(cx);
+        }
+    }
+
     /// Handles CANCEL_MERGE.
     fn receive_cancellation(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.merging.as_ref().is_some_and(|m| m.leader == src) {
