@@ -24,7 +24,7 @@ pub(super) struct Message {
     pub(super) route: Route,
     /// Whether it is flagged to bypass the total order.
     pub(super) is_unordered: bool,
-    /// Whether it is flagged `OOB`. Such messages have a queue of their own at the sender.
+    /// Whether it is flagged `OOB`.
     pub(super) is_oob: bool,
     pub(super) start: Time,
     /// When it was certainly sent. Unknown if its wait was cancelled.

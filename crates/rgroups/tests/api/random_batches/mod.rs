@@ -102,7 +102,7 @@ fn failure_that_is_reported_just_after_a_merge_is_that_of_its_own_message() {
 
 #[test]
 fn message_that_waits_for_a_view_is_not_owed_to_the_members_that_it_removes() {
-    for seed in [27_010_410_405, 27_010_411_491] {
+    for seed in [27_010_410_405, 27_010_410_882, 27_010_411_491] {
         assert_eq!(oracles::check(&scenario::run(seed)), [""; 0], "seed {seed}");
     }
 }

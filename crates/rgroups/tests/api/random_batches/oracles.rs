@@ -56,10 +56,12 @@ fn was_addressed(history: &History, message: &Message, member: Address) -> bool 
     let first = views().rfind(|(_, time, _)| *time < message.start);
     let mut sent = message.start..(message.start.0 + ms(50), 0);
     // An unordered synchronous send waits until the earlier messages that it covers are ordered, and the
-    // later messages of its queue wait behind it. Its sender delivers it as soon as it is sent.
+    // sender's later messages wait behind it, unless only they are `OOB`. Its sender delivers it as soon as it
+    // is sent.
     if history.has_total_order {
         let unordered = history.messages.iter().filter(|other| {
-            (other.sender, other.is_oob) == (message.sender, message.is_oob)
+            other.sender == message.sender
+                && (other.is_oob || !message.is_oob)
                 && other.is_unordered
                 && other.start <= message.start
         });
