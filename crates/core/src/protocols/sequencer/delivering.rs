@@ -550,11 +550,9 @@ impl Sequencer {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
             if !own && self.delivering.silent_since_merge.contains(&sender) {
-                let local = cx.local();
                 cx.mark_if(Mark::OwnSideForwardsAgain, || {
-                    self.view
-                        .as_ref()
-                        .is_some_and(|view| view.is_merge() && view.from_same_view(local, sender))
+                    let since = self.delivering.together_since.get(&sender);
+                    since.zip(self.view.as_ref()).is_some_and(|(since, view)| *since < view.id.id)
                 });
                 cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
             }
