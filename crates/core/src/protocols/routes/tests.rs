@@ -539,7 +539,7 @@ fn no_other_table_is_requested_while_one_arrives() {
         sent.iter().filter(|m| matches!(kind_of(m), Some(FrameKind::Borrow { .. }))).count()
     };
     for _ in 0..8 {
-        members.forge(1, frame, Body::bytes(write_hashes([frame.number + 100].into_iter())));
+        members.forge(1, frame, Body::bytes(write_hashes([frame.number + 100])));
         frame.number += 1;
         assert_eq!(requests(&mut members, 4 * MOMENT), 0);
     }
