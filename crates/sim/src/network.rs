@@ -176,6 +176,12 @@ impl Network {
         }
     }
 
+    /// Returns whether the link between `host` and the switch has a finite rate.
+    #[must_use]
+    pub fn has_host_rate(&self, host: Host) -> bool {
+        self.uplinks.contains_key(&host)
+    }
+
     /// Queues a datagram of `length` bytes on the link from `host` to the switch, and returns the time
     /// at which it has left the host. A multicast crosses that link once. Returns `None` if the
     /// datagram is dropped, because the queue is full.

@@ -208,19 +208,20 @@ impl TestNet {
         self.0.lock().set_rates(rate);
     }
 
-    /// Sets the size of the largest IP packet, in bytes, such as 1,500 for Ethernet. Default: 65,535.
+    /// Sets the size of the largest IP packet, in bytes, such as 9,000 for jumbo frames.
     ///
     /// It affects only UDP. Call it before members join, because they size their datagrams then. A larger
     /// datagram is fragmented, and is lost with any of its fragments.
     ///
-    /// With the default, members take the network for loopback, where congestion control ignores delay. Set a
-    /// smaller MTU together with a [link rate](TestNet::set_link_rate), or seconds of data can queue for the link.
+    /// By default, a member that joins with a [link rate](TestNet::set_link_rate) assumes Ethernet's 1,500 bytes.
+    /// Any other member assumes loopback's 65,535 bytes, and its congestion control ignores delay. If a test
+    /// limits the rate only later, it should therefore set the MTU first, or seconds of data can queue for the link.
     ///
     /// # Panics
     /// Panics if `bytes` is below 576.
     pub fn set_mtu(&self, bytes: u16) {
         assert!(bytes >= 576, "the MTU must be at least 576 bytes: {bytes}");
-        self.0.lock().links.default_link.mtu = bytes.into();
+        self.0.lock().set_mtu(bytes.into());
     }
 }
 

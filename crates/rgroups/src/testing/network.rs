@@ -26,6 +26,9 @@ use crate::watch::Watch;
 const FIRST_UDP_PORT: u16 = 32_768;
 const UDP_PORTS: usize = 28_000;
 
+/// The MTU that members assume on a link with a finite rate, in bytes.
+const ETHERNET_MTU: usize = 1_500;
+
 /// The bytes that may wait for a paused member, like a socket's receive buffer.
 const RECEIVE_BUFFER: usize = 8_000_000;
 
@@ -53,6 +56,8 @@ pub(super) struct State {
     hosts: usize,
     /// The link rate of new hosts, in bytes per second.
     default_rate: Option<u64>,
+    /// Whether the test has set the MTU.
+    has_chosen_mtu: bool,
     /// The time up to which `events` have run.
     now: Time,
     events: EventQueue<Event>,
@@ -119,6 +124,7 @@ impl Network {
             rng: Rng::new(seed),
             hosts: 0,
             default_rate: None,
+            has_chosen_mtu: false,
             now: Time::ZERO,
             events: EventQueue::default(),
             rescheduled: Arc::default(),
@@ -193,6 +199,23 @@ impl State {
         }
     }
 
+    pub(super) fn set_mtu(&mut self, bytes: usize) {
+        self.links.default_link.mtu = bytes;
+        self.has_chosen_mtu = true;
+    }
+
+    /// Returns the largest datagram that a new member on `host` sends, or `None` for loopback.
+    ///
+    /// Loopback has no finite links. A member that took such a link for loopback would ignore its
+    /// delay, and queue seconds of data in front of heartbeats and lease renewals.
+    fn datagram_size(&self, host: model::Host) -> Option<usize> {
+        let mut link = self.links.default_link;
+        if !self.has_chosen_mtu && (self.default_rate.is_some() || self.links.has_host_rate(host)) {
+            link.mtu = ETHERNET_MTU;
+        }
+        link.datagram_size()
+    }
+
     pub(super) fn heal(&mut self) {
         self.links.heal();
         self.with_streams(Streams::healed);
@@ -235,7 +258,7 @@ impl State {
                 self.streams.listen(member, port, address);
             }
         } else {
-            bound.socket.datagram_size = self.links.default_link.datagram_size();
+            bound.socket.datagram_size = self.datagram_size(host);
         }
         let mailbox = Mailbox {
             host,

@@ -25,7 +25,6 @@ async fn start(net: &TestNet, name: &str, config: &Config) -> Node {
 
 /// Starts three voters on links of this rate. Returns the leader first.
 async fn voters(net: &TestNet, config: &Config, megabits: u64) -> [Node; 3] {
-    net.set_mtu(1_500);
     net.set_link_rate(Some(megabits * 1_000_000));
     let mut nodes = [
         start(net, "A", config).await,
@@ -142,6 +141,36 @@ fn writes_that_take_long_to_transmit_keep_the_store_available() {
             }
         });
     }
+}
+
+#[test]
+fn large_writes_to_many_replicas_end_no_lease_on_slow_udp_links() {
+    TestNet::run(1, async |net| {
+        let mut nodes = Vec::from(voters(&net, &Config::udp(), 10).await);
+        for name in ["D", "E", "F", "G", "H", "I"] {
+            nodes.push(start(&net, name, &Config::udp()).await);
+        }
+        let mut guards = Vec::new();
+        for node in &nodes {
+            guards.push(node.lock(node.name()).lock().await.unwrap());
+        }
+        let mut watches = Vec::new();
+        for node in &nodes {
+            let map = node.map::<u32, Bytes>("large");
+            let revision = map.list().await.unwrap().revision;
+            watches.push(map.changes_after(revision).unwrap());
+        }
+        let map = nodes[1].map::<u32, Bytes>("large").with_timeout(ms(30_000));
+        for key in 0..3 {
+            map.put(key, Bytes::from(vec![1; 900_000])).await.unwrap();
+        }
+        for watch in &mut watches {
+            for _ in 0..3 {
+                assert!(watch.next().await.is_some());
+            }
+        }
+        assert!(guards.iter().all(|guard| guard.loss().is_none()));
+    });
 }
 
 #[test]

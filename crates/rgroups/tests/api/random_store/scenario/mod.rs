@@ -331,6 +331,8 @@ pub(super) fn run(seed: u64, disks: Disks) -> History {
     TestNet::run(seed, async |net| {
         let network = Network::of(seed);
         network.prepare(&net);
+        // Any host may get a link rate later, for a flood.
+        net.set_mtu(1_500);
         let shared = Arc::new(Mutex::new(Shared {
             history: History::default(),
             rng: Rng::new(seed),
@@ -625,15 +627,13 @@ impl Run {
         status.voters.iter().any(|voter| is_excused(&voter.name))
     }
 
-    /// Requires that a lock outlasts its lease while there is no fault. On TCP, a member floods
-    /// its link meanwhile.
+    /// Requires that a lock outlasts its lease while there is no fault, although a member floods
+    /// its link.
     async fn check_lock_retention(&self) {
         let Some(channel) = self.app.shared().channels.values().last().cloned() else { return };
         match channel.lock("retained").try_lock(secs(10)).await {
             Ok(guard) => {
-                if self.app.network.uses_tcp() {
-                    self.flood_topic(self.victim(), LEASE);
-                }
+                self.flood_topic(self.victim(), LEASE);
                 sleep(LEASE + ms(500)).await;
                 if let Some(loss) = guard.loss() {
                     self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
