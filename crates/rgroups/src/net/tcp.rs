@@ -32,7 +32,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 const BACKLOG: i32 = 128;
-/// How often [`open_listener`] tries a port on which another socket starts to listen at the same time.
+/// How often [`listen`] tries a port on which another socket starts to listen at the same time.
 const LISTEN_ATTEMPTS: u32 = 10;
 /// Maximum number of open connections. Further incoming connections are closed immediately.
 const MAX_CONNECTIONS: usize = 4096;
@@ -834,28 +834,36 @@ impl Streams {
     }
 }
 
-/// Listens at `at`, and returns the listener and its address. Of the members that try this at once, one succeeds.
+/// Listens at `at` without blocking, and returns the listener and its address.
+pub(crate) fn open_listener(at: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let socket = listen(at, |socket| socket.set_nonblocking(true))?;
+    let at = socket.local_addr()?.as_socket().ok_or(ErrorKind::AddrNotAvailable)?;
+    Ok((TcpListener::from_std(socket.into()), at))
+}
+
+/// Returns a socket that listens at `at`, with the options that `configure` sets. Of the members that try this at
+/// once, one succeeds.
 ///
 /// `SO_REUSEADDR` lets all of them bind. If two then call `listen` at the same time, Linux can refuse both.
-pub(crate) fn open_listener(at: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+pub(crate) fn listen(
+    at: SocketAddr,
+    configure: impl Fn(&Socket) -> io::Result<()>,
+) -> io::Result<Socket> {
     let mut attempts = 1;
     loop {
-        let s = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-        s.set_nonblocking(true)?;
+        let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
+        configure(&socket)?;
         // On Windows, `SO_REUSEADDR` would let two processes listen on one port.
         #[cfg(unix)]
-        s.set_reuse_address(true)?;
-        s.bind(&at.into())?;
-        match s.listen(BACKLOG) {
+        socket.set_reuse_address(true)?;
+        socket.bind(&at.into())?;
+        match socket.listen(BACKLOG) {
             // If another socket has won, the next `bind` fails.
             Err(e) if e.kind() == ErrorKind::AddrInUse && attempts < LISTEN_ATTEMPTS => {
                 attempts += 1
             }
             Err(e) => return Err(e),
-            Ok(()) => {
-                let at = s.local_addr()?.as_socket().ok_or(ErrorKind::AddrNotAvailable)?;
-                return Ok((TcpListener::from_std(s.into()), at));
-            }
+            Ok(()) => return Ok(socket),
         }
     }
 }

@@ -57,13 +57,10 @@ impl Acceptor {
     fn open(settings: &SocketSettings) -> io::Result<Arc<Self>> {
         let at = SocketAddr::new(settings.ip, settings.port);
         let _guard = ForkGuard::new();
-        let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_reuse_address(true)?;
-        if settings.recv_buf > 0 {
-            socket.set_recv_buffer_size(settings.recv_buf)?;
-        }
-        socket.bind(&at.into())?;
-        socket.listen(16)?;
+        let socket = crate::net::tcp::listen(at, |socket| match settings.recv_buf {
+            0 => Ok(()),
+            bytes => socket.set_recv_buffer_size(bytes),
+        })?;
         let listener = Unshared::new(TcpListener::from(socket));
         let bound = listener.local_addr()?;
         let acceptor = Arc::new(Self {
