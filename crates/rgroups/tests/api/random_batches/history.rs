@@ -26,6 +26,8 @@ pub(super) struct Message {
     pub(super) is_unordered: bool,
     /// Whether it is flagged `OOB`.
     pub(super) is_oob: bool,
+    /// Whether its sender waits for acknowledgements.
+    pub(super) is_synchronous: bool,
     pub(super) start: Time,
     /// When it was certainly sent. Unknown if its wait was cancelled.
     pub(super) accepted: Option<Time>,

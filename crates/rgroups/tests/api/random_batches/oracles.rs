@@ -55,7 +55,7 @@ fn was_addressed(history: &History, message: &Message, member: Address) -> bool 
     let views = || history.views.iter().filter(|(at, ..)| *at == message.sender);
     let first = views().rfind(|(_, time, _)| *time < message.start);
     let mut sent = message.start..(message.start.0 + ms(50), 0);
-    // An unordered synchronous send waits until the earlier messages that it covers are ordered, and the
+    // Limit: head-of-line blocking, "Unordered synchronous sends". Such a send waits until the earlier messages that it covers are ordered, and the
     // sender's later messages wait behind it, unless only they are `OOB`. Its sender delivers it as soon as it
     // is sent.
     if history.has_total_order {
@@ -63,6 +63,7 @@ fn was_addressed(history: &History, message: &Message, member: Address) -> bool 
             other.sender == message.sender
                 && (other.is_oob || !message.is_oob)
                 && other.is_unordered
+                && other.is_synchronous
                 && other.start <= message.start
         });
         let released = unordered.filter_map(|other| other.handled.get(&other.sender));

@@ -270,7 +270,7 @@ impl Publisher {
         self.run.clone().retired.lock().expect("not poisoned").push(self);
     }
 
-    fn begin_message(&self) -> usize {
+    fn begin_message(&self, is_synchronous: bool) -> usize {
         let (sender, route, start) = (self.channel.address(), self.route, self.run.now());
         let messages = &mut self.run.state().0.messages;
         let handled = BTreeMap::new();
@@ -282,6 +282,7 @@ impl Publisher {
             route,
             is_unordered,
             is_oob,
+            is_synchronous,
             start,
             accepted,
             handled,
@@ -300,7 +301,7 @@ impl Publisher {
     }
 
     async fn publish(&self) {
-        let index = self.begin_message();
+        let index = self.begin_message(false);
         let is_sent = match &self.topic {
             Some(topic) => topic.publish(&index).await.is_ok(),
             None => self.channel.send(self.raw_message(index)).await.is_ok(),
@@ -314,7 +315,7 @@ impl Publisher {
     async fn confirm(&self, is_flush: bool, limit: Duration) {
         let start = self.run.now();
         let options = AckOptions::default().with_timeout(limit);
-        let message = if is_flush { None } else { Some((self.route, self.begin_message())) };
+        let message = if is_flush { None } else { Some((self.route, self.begin_message(true))) };
         let (handle, outcome) = match (message, &self.topic) {
             (None, _) => (self.channel_index, self.channel.flush(Some(limit)).await.ok()),
             (Some((_, index)), Some(topic)) => {
