@@ -514,22 +514,29 @@ impl Run {
     fn final_round(&mut self, c: &Configuration) {
         const MULTICASTS: usize = 10;
         const MAX_UNICAST_CALLEES: usize = 20;
+        const RPC_TIMEOUT: Duration = Duration::from_secs(60);
         if c.link.bandwidth.is_some() {
             // The round would take the sequencer's bandwidth from sends whose time is still measured.
             self.cluster.run_until(Duration::from_secs(60), |c| !has_unforwarded_messages(c));
         }
         self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
+        let size = final_round_message_size(c);
+        // All of the round's multicasts must pass each receiver's link.
+        let bytes = (names.len() * MULTICASTS * size) as u64;
+        let transmission = c.link.bandwidth.map_or(0, |rate| bytes.div_ceil(rate));
+        // Limit: head-of-line blocking. A nested request follows the multicasts of its caller.
+        let loaded_timeout = RPC_TIMEOUT + Duration::from_secs(transmission);
         if c.run_spec.calls {
-            self.call_from_all(&names, None, RpcBehaviour::Respond);
-            self.call_from_all(&names, None, RpcBehaviour::Nest(max_nesting(names.len()).min(2)));
+            let nested = RpcBehaviour::Nest(max_nesting(names.len()).min(2));
+            self.call_from_all(&names, None, RpcBehaviour::Respond, loaded_timeout);
+            self.call_from_all(&names, None, nested, loaded_timeout);
         }
         if let Some(last) = names.last().filter(|_| c.run_spec.states && !c.run_spec.maps) {
             // No faults remain, so the transfer must succeed despite the concurrent sends.
             self.cluster.fetch_state(last, None, Duration::from_secs(30));
         }
         let first = self.cluster.history().messages.len();
-        let size = final_round_message_size(c);
         for round in 0..MULTICASTS {
             for from in &names {
                 let _ = self.cluster.send(from, &Outgoing::new(None, size));
@@ -551,7 +558,7 @@ impl Run {
         // A flush also waits for the handlers of RPCs, and a hanging one can outlast its caller's wait.
         let has_calls = c.run_spec.calls;
         let mut flushes = BTreeSet::new();
-        self.cluster.run_until(Duration::from_secs(60), |c| {
+        self.cluster.run_until(loaded_timeout, |c| {
             for f in &c.history().entries[seen..] {
                 match f.event {
                     EventKind::Resolved(m, _) => {
@@ -574,17 +581,15 @@ impl Run {
         });
         // Every member may still have a queue of accepted messages, and all share the network.
         let further_queues = names.len().saturating_sub(10) as u64;
-        // All of the round's multicasts may be in these queues, and must pass each receiver's link.
-        let bytes = (names.len() * MULTICASTS * size) as u64;
-        let transmission = c.link.bandwidth.map_or(0, |rate| bytes.div_ceil(rate));
+        // All of the round's multicasts may still be in these queues.
         let queueing = 2 + 2 * further_queues;
         SimMark::FinalRoundAwaitsSlowLinks.reach_if(transmission > queueing);
         self.cluster.run_for(Duration::from_secs(transmission.max(queueing)));
         if c.run_spec.calls {
             // These RPCs meet no backpressure, so their response times are checked too.
-            self.call_from_all(&names, None, RpcBehaviour::Respond);
+            self.call_from_all(&names, None, RpcBehaviour::Respond, RPC_TIMEOUT);
             for callee in names.iter().take(MAX_UNICAST_CALLEES) {
-                self.call_from_all(&names, Some(callee), RpcBehaviour::Respond);
+                self.call_from_all(&names, Some(callee), RpcBehaviour::Respond, RPC_TIMEOUT);
             }
         }
         self.cluster.run_for(Duration::from_secs(3));
@@ -595,8 +600,13 @@ impl Run {
 
     /// Makes every member issue an RPC to `callee`, or else to all members. No faults remain, so
     /// all must succeed.
-    fn call_from_all(&mut self, names: &[String], callee: Option<&str>, behaviour: RpcBehaviour) {
-        let within = Duration::from_secs(60);
+    fn call_from_all(
+        &mut self,
+        names: &[String],
+        callee: Option<&str>,
+        behaviour: RpcBehaviour,
+        within: Duration,
+    ) {
         let to = callee.map(|name| vec![name.to_owned()]);
         let call = OutgoingRpc { to, wait: Wait::All, within, size: 0, behaviour };
         for from in names {
