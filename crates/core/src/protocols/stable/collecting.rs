@@ -170,7 +170,7 @@ impl Stable {
             return self.vote(view, from, base, digest, cx);
         }
         // The member waits for a result, so solicit the missing votes even if no report is due here.
-        if cx.armed(REPEAT).is_none() && self.vectors.last().is_some_and(|last| last != digest) {
+        if cx.armed(REPEAT).is_none() && self.vectors.last().is_none_or(|last| last != digest) {
             cx.arm(REPEAT, cx.now + REPEAT_AFTER);
         }
         self.handle_repeated_report(view, from, base, cx);

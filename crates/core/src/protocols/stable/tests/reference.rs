@@ -286,3 +286,15 @@ fn report_by_volume_does_not_postpone_the_solicitation_after_a_view() {
         assert!(sender.sent().iter().any(is_solicitation));
     }
 }
+
+#[test]
+fn repeated_report_solicits_votes_before_the_first_result_of_a_view() {
+    let mut g = group(3);
+    g[1].send(wire::Message::multicast(Body::bytes("x")), None);
+    exchange(&mut g, |_, _, _| false);
+    for _ in 0..2 {
+        g[1].event_down(Event::Stability(StabilityEvent::ReportNow));
+        pass_time(&mut g, REPEAT_AFTER, |_, _, _| false);
+    }
+    assert_eq!(gauge(&g[1], "num_kept_messages"), 0);
+}
