@@ -43,6 +43,10 @@ impl Network {
         self.uses_tcp
     }
 
+    pub(crate) fn has_link_rate(self) -> bool {
+        self.link_rate.is_some()
+    }
+
     pub(crate) fn preset(self) -> Config {
         if self.uses_tcp { Config::tcp([]) } else { Config::udp() }
     }

@@ -633,7 +633,11 @@ impl Run {
         let Some(channel) = self.app.shared().channels.values().last().cloned() else { return };
         match channel.lock("retained").try_lock(secs(10)).await {
             Ok(guard) => {
-                self.flood_topic(self.victim(), LEASE);
+                // The flood would cut an unlimited link's rate, which is a fault on UDP: the congestion
+                // windows that are in flight then take more than a second to pass.
+                if self.app.network.uses_tcp() || self.app.network.has_link_rate() {
+                    self.flood_topic(self.victim(), LEASE);
+                }
                 sleep(LEASE + ms(500)).await;
                 if let Some(loss) = guard.loss() {
                     self.app.problem(format!("{} has lost a lock: {loss:?}", channel.name()));
