@@ -290,7 +290,7 @@ impl App {
         let mut shared = self.shared();
         let call = &mut shared.history.sync_calls[call];
         call.end = end;
-        call.result = Some((outcome, channel.view().id()));
+        call.result = Some((outcome, channel.view()));
     }
 
     async fn call(&self, channel: &Channel, kind: Kind) {

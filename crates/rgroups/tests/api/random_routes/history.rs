@@ -2,7 +2,7 @@
 
 use crate::random_network::Network;
 use rgroups::topic::Gap;
-use rgroups::{Address, SyncOutcome, ViewId};
+use rgroups::{Address, SyncOutcome, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -160,7 +160,7 @@ pub(super) struct SyncCall {
     pub(super) start: Time,
     pub(super) end: Time,
     /// The outcome, and the caller's view at `end`.
-    pub(super) result: Option<(SyncOutcome, ViewId)>,
+    pub(super) result: Option<(SyncOutcome, View)>,
 }
 
 impl fmt::Display for SyncCall {

@@ -324,10 +324,13 @@ fn check_earlier_messages(
         Some(_) => {
             ("cumulative-acknowledgement", Vec::from_iter(history.members[call.caller].address))
         }
-        None => (
-            "flush",
-            [&outcome.acknowledged[..], &outcome.failed, &outcome.not_subscribed].concat(),
-        ),
+        None => {
+            // Limit: crashed sender. It is in `failed` instead of `left` if it had failed a message.
+            let mut senders = outcome.failed.clone();
+            senders.retain(|member| view.members().contains(member));
+            senders.extend(outcome.acknowledged.iter().chain(&outcome.not_subscribed));
+            ("flush", senders)
+        }
     };
     for message in &history.messages {
         let is_covered = message.route == reader.route
@@ -338,7 +341,7 @@ fn check_earlier_messages(
             && history.is_listed(call.caller, &message.targets);
         // Limit: separated members.
         if !is_covered
-            || (message.view != *view && history.may_be_separated(message.start, call.end))
+            || (message.view != view.id() && history.may_be_separated(message.start, call.end))
         {
             continue;
         }
