@@ -4,6 +4,7 @@
 //! The kernel's congestion control fills the queue at the bottleneck, and 32 KiB of unsent bytes take
 //! long if the link is slow. Once a backlog has lasted too long, the connection is therefore *paced*:
 //! the driver polls the socket, and writes one slice at a time. Other connections are only sampled.
+//! A connection's first burst begins with a *trial*, which finds a slow link before the kernel has taken much.
 //! docs/internals/transport.md gives the reasons.
 
 use std::num::NonZeroU16;
@@ -15,6 +16,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SAMPLE_BYTES: usize = 16 << 10;
 /// The time that a backlog may last beyond two round trips, before the connection is paced.
 const SLOW_AFTER: Duration = Duration::from_millis(50);
+/// The limit of the backlog during a trial, and the size of a burst that begins one, in bytes. Without
+/// [`MIN_WINDOW`], it fits TCP's initial window (RFC 6928), so a fast link passes in one round trip.
+const TRIAL_BYTES: usize = 16 << 10;
+/// The time that a trial may last beyond two round trips, before the connection is paced.
+const TRIAL_TIME: Duration = Duration::from_millis(10);
 /// The rate below which a link can count as slow, in bytes per second. Pacing ends at twice this rate.
 const SLOW_RATE: f64 = 4e6;
 /// Pacing also ends when it has held nothing back for this long.
@@ -87,21 +93,44 @@ pub(super) enum BacklogLimit {
         last: Option<Sample>,
         /// The bytes written since `last`.
         written: usize,
+        /// Whether nothing has shown yet that the link is fast.
+        needs_trial: bool,
+    },
+    /// The backlog is limited to [`TRIAL_BYTES`], until they are acknowledged or overdue.
+    Trial {
+        start: Sample,
     },
     Paced(Box<Pacer>),
 }
 
 impl Default for BacklogLimit {
     fn default() -> Self {
-        Self::Unpaced { last: None, written: 0 }
+        Self::Unpaced { last: None, written: 0, needs_trial: true }
     }
 }
 
 impl BacklogLimit {
+    fn unpaced(last: Sample, needs_trial: bool) -> Self {
+        Self::Unpaced { last: Some(last), written: 0, needs_trial }
+    }
+
+    /// Returns whether [`Self::begin_trial`] is due before a write of `queued` bytes.
+    pub(super) fn needs_trial(&self, queued: usize) -> bool {
+        queued >= TRIAL_BYTES && matches!(self, Self::Unpaced { needs_trial: true, .. })
+    }
+
+    /// Begins a trial, unless the system provides no sample.
+    pub(super) fn begin_trial(&mut self, sample: Option<Sample>) {
+        *self = match sample {
+            Some(start) => Self::Trial { start },
+            None => Self::Unpaced { last: None, written: 0, needs_trial: false },
+        };
+    }
+
     /// Records the end of a flush, and returns whether [`Self::update`] is due. Light traffic does not
     /// read the clock.
     pub(super) fn record_flush(&mut self, bytes: usize, is_socket_full: bool) -> bool {
-        let Self::Unpaced { last, written } = self else { return false };
+        let Self::Unpaced { last, written, .. } = self else { return false };
         *written = written.saturating_add(bytes);
         let had_backlog = last.is_some_and(|last| last.state.backlog > MIN_WINDOW);
         (*written >= SAMPLE_BYTES || is_socket_full || had_backlog)
@@ -110,23 +139,36 @@ impl BacklogLimit {
 
     /// Begins, adjusts or ends the pacing.
     pub(super) fn update(&mut self, sample: Sample) {
-        let is_paced = match self {
-            Self::Paced(pacer) => pacer.update(sample),
+        match self {
+            Self::Paced(pacer) => {
+                if !pacer.update(sample) {
+                    // The link of a connection that has merely become idle is probably still slow.
+                    *self = Self::unpaced(sample, pacer.rate < 2.0 * SLOW_RATE);
+                }
+            }
+            Self::Trial { start } => {
+                let elapsed = (sample.at - start.at).saturating_sub(sample.state.min_rtt * 2);
+                if sample.acked_since(start) + MIN_WINDOW >= TRIAL_BYTES {
+                    // A late sample does not tell when the bytes were acknowledged.
+                    *self = Self::unpaced(sample, elapsed > SLOW_AFTER);
+                } else if sample.waits_for_receiver(start) {
+                    *self = Self::unpaced(sample, true);
+                } else if elapsed > TRIAL_TIME {
+                    *self = Self::Paced(Box::new(Pacer::new(sample)));
+                }
+            }
             Self::Unpaced { last: Some(last), .. } if shows_slow_link(last, &sample) => {
                 *self = Self::Paced(Box::new(Pacer::new(sample)));
-                true
             }
-            Self::Unpaced { .. } => false,
-        };
-        if !is_paced {
-            *self = Self::Unpaced { last: Some(sample), written: 0 };
+            Self::Unpaced { needs_trial, .. } => *self = Self::unpaced(sample, *needs_trial),
         }
     }
 
-    /// Returns the size of the slices if the connection is paced.
+    /// Returns the size of the slices if the connection is paced or on trial.
     pub(super) fn slice_size(&self) -> Option<NonZeroU16> {
         match self {
             Self::Unpaced { .. } => None,
+            Self::Trial { .. } => NonZeroU16::new(SLICE_BYTES.0),
             Self::Paced(pacer) => NonZeroU16::new(pacer.slice_size()),
         }
     }
@@ -136,6 +178,7 @@ impl BacklogLimit {
         self.update(sample);
         match self {
             Self::Unpaced { .. } => true,
+            Self::Trial { .. } => sample.state.backlog < TRIAL_BYTES,
             Self::Paced(pacer) => pacer.admit(sample),
         }
     }
@@ -234,6 +277,7 @@ mod tests {
         /// The size of each write, and the time of its acknowledgement.
         in_flight: VecDeque<(usize, Instant)>,
         link_busy_until: Instant,
+        peak_backlog: usize,
     }
 
     impl Connection {
@@ -247,7 +291,13 @@ mod tests {
             };
             let sample = Sample { state, at: Instant::now(), round: 0 };
             let limit = BacklogLimit::default();
-            Self { limit, sample, in_flight: VecDeque::new(), link_busy_until: sample.at }
+            Self {
+                limit,
+                sample,
+                in_flight: VecDeque::new(),
+                link_busy_until: sample.at,
+                peak_backlog: 0,
+            }
         }
 
         /// Runs on a link with `rate` bytes per second, to which others add `delay`. Returns the
@@ -263,6 +313,9 @@ mod tests {
                     self.sample.state.acked += bytes as u64;
                     self.sample.state.backlog -= bytes;
                 }
+                if self.limit.needs_trial(usize::MAX) {
+                    self.limit.begin_trial(Some(self.sample));
+                }
                 while self.sample.state.backlog < 300_000
                     && (self.limit.slice_size().is_none() || self.limit.admit(self.sample))
                 {
@@ -272,6 +325,7 @@ mod tests {
                     self.in_flight.push_back((bytes, self.link_busy_until + delay));
                     self.sample.state.backlog += bytes;
                 }
+                self.peak_backlog = self.peak_backlog.max(self.sample.state.backlog);
                 if let BacklogLimit::Unpaced { last, .. } = self.limit
                     && last.is_none_or(|last| self.sample.at > last.at + SLOW_AFTER)
                 {
@@ -293,6 +347,35 @@ mod tests {
             connection.run(3, rate, Duration::ZERO);
             assert!(connection.run(10, rate, Duration::ZERO) > 0.95);
             assert!(connection.queueing_delay() < Duration::from_millis(90), "{rate}");
+        }
+    }
+
+    #[test]
+    fn first_burst_on_a_slow_link_has_a_short_backlog_even_after_an_idle_period() {
+        let mut connection = Connection::new();
+        for _ in 0..2 {
+            connection.run(3, 60e3, Duration::ZERO);
+            assert!(connection.peak_backlog < 20_000, "{}", connection.peak_backlog);
+            connection.sample.at += 2 * IDLE_AFTER;
+            connection.limit.update(connection.sample);
+            assert!(connection.limit.slice_size().is_none());
+        }
+    }
+
+    #[test]
+    fn fast_link_passes_its_trial_in_one_round_trip() {
+        for round_trip in [Duration::ZERO, Duration::from_millis(100)] {
+            let mut sample = Connection::new().sample;
+            sample.state.min_rtt = round_trip;
+            let mut limit = BacklogLimit::default();
+            assert!(!limit.needs_trial(1_000) && limit.needs_trial(100_000));
+            limit.begin_trial(Some(sample));
+            sample.state.backlog = TRIAL_BYTES;
+            assert!(!limit.admit(sample));
+            sample.at += round_trip + POLL_INTERVAL;
+            sample.state.acked = 10 * 1_448;
+            assert!(limit.admit(sample));
+            assert!(limit.slice_size().is_none() && !limit.needs_trial(100_000));
         }
     }
 

@@ -256,6 +256,12 @@ impl Conn {
         {
             sockopt::limit_unsent(stream, self.unsent_limit.bytes());
         }
+        if self.backlog_limit.needs_trial(self.queue.len())
+            && matches!(self.phase, Phase::Open)
+            && !matches!(&self.layer, Layer::Tls(session) if !session.is_established())
+        {
+            self.backlog_limit.begin_trial(sample(stream, system_calls));
+        }
         let mut written = 0;
         while self.writable && (!self.queue.is_empty() || matches!(self.layer, Layer::Tls(_))) {
             let slice_size = self.backlog_limit.slice_size();
