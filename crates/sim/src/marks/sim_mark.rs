@@ -59,6 +59,8 @@ pub enum SimMark {
     SoleMemberGetsNoState,
     /// Only a joiner has the message that justifies a `FlushIncomplete`.
     JoinerHasDiscardedTail,
+    /// A view change times out while a slow handshake delays the replacement of a reset connection.
+    ViewMeetsSlowReconnection,
     /// A missed map change justifies a `FlushIncomplete`.
     TailDiffersInMapChange,
     /// A missed RPC justifies a `FlushIncomplete`.

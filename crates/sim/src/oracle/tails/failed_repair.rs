@@ -3,8 +3,10 @@
 
 use super::run::Run;
 use super::transition::{FlushIncompleteEvent, Transition};
+use crate::cluster::MAX_HANDSHAKE_TIME;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
+use crate::marks::SimMark;
 use crate::network::Host;
 use crate::oracle::Exemption;
 use crate::oracle::faults::{FaultKind, Faults, LinkOutage};
@@ -155,7 +157,7 @@ fn lacks_common_start(
     }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
 }
 
-/// Returns whether one of `members` had departed, or was paused, slow or cut off from another one,
+/// Returns whether one of `members` had departed, or was paused, slow, reconnecting slowly or cut off from another one,
 /// while a view was pending from `since` to `until`.
 pub(in crate::oracle) fn was_unreachable(
     h: &History,
@@ -176,9 +178,20 @@ pub(in crate::oracle) fn was_unreachable(
         members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
+    let spans_of = |kind| faults.spans().iter().filter(move |span| span.kind == kind);
+    let was_reconnecting = || {
+        spans_of(FaultKind::Reset).any(|reset| {
+            reset.of.is_some_and(|process| members.contains(&process))
+                && reset.from <= until
+                && reset.from + MAX_HANDSHAKE_TIME >= since
+                && spans_of(FaultKind::SlowHandshakes)
+                    .any(|slow| (slow.from..slow.to).contains(&reset.from))
+        })
+    };
     stopped
         || members.iter().any(departed)
         || faults.link_outages(h).iter().copied().any(is_between)
+        || SimMark::ViewMeetsSlowReconnection.reach_if(was_reconnecting())
 }
 
 /// Returns whether the survivor `q` was following a competing view while the member of `p` waited
