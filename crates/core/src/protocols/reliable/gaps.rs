@@ -8,8 +8,8 @@
 //! also requests the ranges that have been missing for a full interval.
 //!
 //! A gap that closes without a request indicates reordering rather than loss, so the early delay
-//! grows to three times the longest such gap seen recently. JGroups has no early request and waits
-//! one or two full rounds (JGRP-1539).
+//! grows to three times the longest such gap seen recently, up to a [ceiling](MAX_REORDERING). JGroups
+//! has no early request and waits one or two full rounds (JGRP-1539).
 //!
 //! [window]: crate::protocols::reliable::window
 
@@ -74,6 +74,11 @@ const MAX_EARLY_REQUESTS: u32 = 6;
 /// than this.
 const URGENT_DELAY: Duration = Duration::from_millis(1);
 
+/// The highest estimate of the reordering delay, unless the response time is longer (compare RFC 8985,
+/// section 6.2). A multicast retransmission that another member has requested is mistaken for
+/// reordering. Without a ceiling, two members would each learn to wait three times as long as the other.
+const MAX_REORDERING: Duration = Duration::from_millis(30);
+
 impl Gaps {
     /// Records that `from..=to` is missing. The range must be above all existing gaps.
     pub(super) fn open(&mut self, from: i64, to: i64, now: Time) {
@@ -103,17 +108,17 @@ impl Gaps {
         }
         self.losses = requested.map_or(0, |_| self.losses.saturating_add(u32::from(from == to)));
         match requested {
-            None => self.reordering = self.reordering.max(now.since(since) * 3),
+            None => {
+                let ceiling = self.response_time.unwrap_or_default().max(MAX_REORDERING);
+                self.reordering = self.reordering.max(now.since(since) * 3).min(ceiling);
+            }
             Some(requested) => {
                 // The sample is measured from the last request, although the message may be the
                 // response to an earlier one. In that case the backoff was too short, and including
                 // the sample still lengthens the backoff.
                 let took = now.since(requested.last);
                 self.response_time = Some(self.response_time.map_or(took, |t| (t * 7 + took) / 8));
-                // Lower the reordering estimate, because this gap was a real loss. A multicast
-                // retransmission that another member requested closes a gap without a local
-                // request, so it is mistaken for reordering. Without this decay, each member of a
-                // lossy group would learn to wait three times as long as the others.
+                // Lower the reordering estimate, because this gap was a real loss.
                 self.reordering = self.reordering * 7 / 8;
                 if at == 0 && from == seqno {
                     self.progressed_at = now;
@@ -379,5 +384,18 @@ mod tests {
         assert_eq!(gaps.next_early(delay), Some(at(11_000)));
         gaps.fill(9, at(10_500));
         assert_eq!(gaps.next_early(delay), Some(at(15_000)));
+    }
+
+    #[test]
+    fn retransmissions_for_other_members_do_not_escalate_the_delay() {
+        let (mut gaps, mut now) = (Gaps::default(), Time::ZERO);
+        for seqno in 1..=10 {
+            gaps.open(seqno, seqno, now);
+            // The response to another member arrives just before this one would ask.
+            now += gaps.next_early(MS * 5).expect("a gap is open").since(now) - MS;
+            gaps.fill(seqno, now);
+        }
+        gaps.open(11, 11, now);
+        assert_eq!(gaps.next_early(MS * 5), Some(now + MAX_REORDERING));
     }
 }
