@@ -130,7 +130,9 @@ fn jitter_and_reordering_do_not_reduce_the_rate() {
     ];
     let mut slow = Vec::new();
     for link in links {
-        for (seed, to) in [(1, None), (2, Some("C")), (3, None)] {
+        for (seed, to) in
+            [(1, None), (2, Some("C")), (2, None), (3, None), (6, None), (11, None), (12, None)]
+        {
             let mut c = group(seed, link, &["A", "B", "C"]);
             let took = transfer(&mut c, &["A"], &Outgoing::new(to, 10_000), 15 * MEGABYTE, "C")[0];
             let used = utilization(link, 15 * MEGABYTE, took);

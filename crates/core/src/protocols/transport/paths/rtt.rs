@@ -18,6 +18,8 @@ const MAX_JUMP: Duration = Duration::from_millis(500);
 const MAX_DROP: Duration = Duration::from_millis(200);
 /// The ratio of the mean delay that uniform jitter adds to [`Estimate::noise`], rounded up.
 const JITTER_PER_NOISE: u32 = 5;
+/// The inverse of a sample's weight in [`Estimate::noise`], once there are that many.
+const NOISE_SAMPLES: u32 = 16;
 
 /// The round-trip time to one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,6 +33,8 @@ struct Estimate {
     /// The average distance of a sample from the range between its two neighbours. Unlike
     /// `variation`, it is zero while a queue grows or drains.
     noise: Duration,
+    /// The number of samples in `noise`, up to [`NOISE_SAMPLES`].
+    samples: u32,
     /// The last two samples, latest first.
     recent: [Duration; 2],
 }
@@ -43,7 +47,7 @@ impl RttEstimator {
             // The first sample can measure a pause too, and would then stall the pacer.
             let smoothed = sample.min(MAX_JUMP);
             let (variation, noise, recent) = (smoothed / 2, Duration::ZERO, [smoothed; 2]);
-            self.0 = Some(Estimate { min, smoothed, variation, noise, recent });
+            self.0 = Some(Estimate { min, smoothed, variation, noise, samples: 1, recent });
             return;
         };
         let sample = sample.min(e.smoothed * 2 + MAX_JUMP);
@@ -54,7 +58,9 @@ impl RttEstimator {
         let median = previous.clamp(before.min(sample), before.max(sample));
         // A pause of either process must not pass for jitter, so one sample has a limited effect.
         let noise = previous.abs_diff(median).min(e.noise * 4 + MIN_QUEUE_DELAY);
-        e.noise = (e.noise * 15 + noise) / 16;
+        // A fixed weight would hide most of the jitter of a new path, which would then pass for a queue.
+        e.samples = (e.samples + 1).min(NOISE_SAMPLES);
+        e.noise = (e.noise * (e.samples - 1) + noise) / e.samples;
         e.recent = [sample, previous];
     }
 
