@@ -16,7 +16,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SAMPLE_BYTES: usize = 16 << 10;
 /// The time that a backlog may last beyond two round trips, before the connection is paced.
 const SLOW_AFTER: Duration = Duration::from_millis(50);
-/// The limit of the backlog during a trial, and the size of a burst that begins one, in bytes. Without
+/// The limit of the backlog during a trial, and the size of a burst that begins one, in bytes. Minus
 /// [`MIN_WINDOW`], it fits TCP's initial window (RFC 6928), so a fast link passes in one round trip.
 const TRIAL_BYTES: usize = 16 << 10;
 /// The time that a trial may last beyond two round trips, before the connection is paced.
@@ -99,6 +99,8 @@ pub(super) enum BacklogLimit {
     /// The backlog is limited to [`TRIAL_BYTES`], until they are acknowledged or overdue.
     Trial {
         start: Sample,
+        /// When that limit first held a frame back.
+        held_at: Option<Instant>,
     },
     Paced(Box<Pacer>),
 }
@@ -122,7 +124,7 @@ impl BacklogLimit {
     /// Begins a trial, unless the system provides no sample.
     pub(super) fn begin_trial(&mut self, sample: Option<Sample>) {
         *self = match sample {
-            Some(start) => Self::Trial { start },
+            Some(start) => Self::Trial { start, held_at: None },
             None => Self::Unpaced { last: None, written: 0, needs_trial: false },
         };
     }
@@ -142,18 +144,21 @@ impl BacklogLimit {
         match self {
             Self::Paced(pacer) => {
                 if !pacer.update(sample) {
-                    // The link of a connection that has merely become idle is probably still slow.
-                    *self = Self::unpaced(sample, pacer.rate < 2.0 * SLOW_RATE);
+                    // Without a high rate, the link may still be slow.
+                    let needs_trial = pacer.rate < 2.0 * SLOW_RATE;
+                    *self = Self::unpaced(sample, needs_trial);
                 }
             }
-            Self::Trial { start } => {
-                let elapsed = (sample.at - start.at).saturating_sub(sample.state.min_rtt * 2);
+            Self::Trial { start, held_at } => {
+                let round_trips = sample.state.min_rtt * 2;
                 if sample.acked_since(start) + MIN_WINDOW >= TRIAL_BYTES {
-                    // A late sample does not tell when the bytes were acknowledged.
-                    *self = Self::unpaced(sample, elapsed > SLOW_AFTER);
+                    // Nobody has polled after a short burst, so its bytes may have been acknowledged late.
+                    let is_unobserved =
+                        held_at.is_none() && sample.at > start.at + round_trips + SLOW_AFTER;
+                    *self = Self::unpaced(sample, is_unobserved);
                 } else if sample.waits_for_receiver(start) {
-                    *self = Self::unpaced(sample, true);
-                } else if elapsed > TRIAL_TIME {
+                    *self = Self::unpaced(sample, false);
+                } else if held_at.is_some_and(|at| sample.at > at + round_trips + TRIAL_TIME) {
                     *self = Self::Paced(Box::new(Pacer::new(sample)));
                 }
             }
@@ -173,12 +178,20 @@ impl BacklogLimit {
         }
     }
 
-    /// Returns whether a frame or slice that is not urgent may be written to the socket.
-    pub(super) fn admit(&mut self, sample: Sample) -> bool {
+    /// Returns whether a frame or slice that is not urgent may be written to the socket, for which
+    /// `queued` bytes wait. This can change the [slice size](Self::slice_size).
+    pub(super) fn admit(&mut self, sample: Sample, queued: usize) -> bool {
         self.update(sample);
+        if self.needs_trial(queued) {
+            self.begin_trial(Some(sample));
+        }
         match self {
             Self::Unpaced { .. } => true,
-            Self::Trial { .. } => sample.state.backlog < TRIAL_BYTES,
+            Self::Trial { .. } if sample.state.backlog < TRIAL_BYTES => true,
+            Self::Trial { held_at, .. } => {
+                held_at.get_or_insert(sample.at);
+                false
+            }
             Self::Paced(pacer) => pacer.admit(sample),
         }
     }
@@ -203,8 +216,8 @@ pub(super) struct Pacer {
     rate: f64,
     /// The index in [`TOLERANCES`].
     level: usize,
-    /// When a frame was last held back.
-    held_at: Instant,
+    /// The sample with which a frame was last held back.
+    held: Sample,
     /// When the connection last did not *starve*: have an almost minimal window. If that lasts, the
     /// delay is not its own, but that of other traffic or of a longer route.
     fed_at: Instant,
@@ -213,7 +226,7 @@ pub(super) struct Pacer {
 impl Pacer {
     fn new(start: Sample) -> Self {
         let window = start.state.backlog.max(MIN_WINDOW);
-        Self { start, window, rate: 0.0, level: 0, held_at: start.at, fed_at: start.at }
+        Self { start, window, rate: 0.0, level: 0, held: start, fed_at: start.at }
     }
 
     fn slice_size(&self) -> u16 {
@@ -222,6 +235,13 @@ impl Pacer {
 
     /// Returns whether the connection remains paced.
     fn update(&mut self, sample: Sample) -> bool {
+        // The average rate of occasional bursts cannot show that the link is fast.
+        let has_drained_at_once = self.held.state.backlog >= TRIAL_BYTES
+            && sample.state.backlog <= MIN_WINDOW
+            && sample.at <= self.held.at + TRIAL_TIME;
+        if has_drained_at_once {
+            return false;
+        }
         let (tolerance, patience) = TOLERANCES[self.level.min(TOLERANCES.len() - 1)];
         let period = tolerance + sample.state.min_rtt * 2;
         let acked = sample.acked_since(&self.start);
@@ -233,7 +253,7 @@ impl Pacer {
         }
         let start = std::mem::replace(&mut self.start, sample);
         // Otherwise the application has limited the rate.
-        let was_held = self.held_at >= start.at;
+        let was_held = self.held.at >= start.at;
         if was_held {
             self.rate = sample.rate_since(&start);
             let delivered = (self.rate * period.as_secs_f64()) as usize;
@@ -251,7 +271,7 @@ impl Pacer {
             self.fed_at = sample.at;
         }
         self.rate < 2.0 * SLOW_RATE
-            && sample.at < self.held_at + IDLE_AFTER
+            && sample.at < self.held.at + IDLE_AFTER
             && !sample.waits_for_receiver(&start)
     }
 
@@ -259,7 +279,7 @@ impl Pacer {
         let fits_window = sample.state.backlog < self.window || self.level >= TOLERANCES.len();
         let is_admitted = fits_window && sample.state.unsent < 2 * usize::from(self.slice_size());
         if !is_admitted {
-            self.held_at = sample.at;
+            self.held = sample;
         }
         is_admitted
     }
@@ -317,7 +337,8 @@ mod tests {
                     self.limit.begin_trial(Some(self.sample));
                 }
                 while self.sample.state.backlog < 300_000
-                    && (self.limit.slice_size().is_none() || self.limit.admit(self.sample))
+                    && (self.limit.slice_size().is_none()
+                        || self.limit.admit(self.sample, usize::MAX))
                 {
                     let bytes = self.limit.slice_size().map_or(60_000, |size| size.get().into());
                     let transmission = Duration::from_secs_f64(bytes as f64 / rate);
@@ -357,9 +378,34 @@ mod tests {
             connection.run(3, 60e3, Duration::ZERO);
             assert!(connection.peak_backlog < 20_000, "{}", connection.peak_backlog);
             connection.sample.at += 2 * IDLE_AFTER;
-            connection.limit.update(connection.sample);
-            assert!(connection.limit.slice_size().is_none());
         }
+    }
+
+    #[test]
+    fn pacing_ends_when_the_window_of_a_burst_drains_at_once() {
+        let mut sample = Connection::new().sample;
+        sample.state.backlog = TRIAL_BYTES;
+        let mut limit = BacklogLimit::Paced(Box::new(Pacer::new(sample)));
+        // The first window ends the pacing, and the second passes the trial.
+        for _ in 0..2 {
+            sample.state.backlog = TRIAL_BYTES;
+            assert!(!limit.admit(sample, 100_000));
+            sample.at += POLL_INTERVAL;
+            sample.state.acked += TRIAL_BYTES as u64;
+            sample.state.backlog = 0;
+            assert!(limit.admit(sample, 100_000));
+        }
+        assert!(limit.slice_size().is_none() && !limit.needs_trial(100_000));
+    }
+
+    #[test]
+    fn pause_of_the_driver_does_not_fail_a_trial() {
+        let mut sample = Connection::new().sample;
+        let mut limit = BacklogLimit::default();
+        limit.begin_trial(Some(sample));
+        sample.at += Duration::from_secs(1);
+        assert!(limit.admit(sample, 100_000));
+        assert!(matches!(limit, BacklogLimit::Trial { .. }));
     }
 
     #[test]
@@ -371,10 +417,10 @@ mod tests {
             assert!(!limit.needs_trial(1_000) && limit.needs_trial(100_000));
             limit.begin_trial(Some(sample));
             sample.state.backlog = TRIAL_BYTES;
-            assert!(!limit.admit(sample));
+            assert!(!limit.admit(sample, 100_000));
             sample.at += round_trip + POLL_INTERVAL;
             sample.state.acked = 10 * 1_448;
-            assert!(limit.admit(sample));
+            assert!(limit.admit(sample, 100_000));
             assert!(limit.slice_size().is_none() && !limit.needs_trial(100_000));
         }
     }

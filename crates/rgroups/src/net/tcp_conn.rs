@@ -257,6 +257,7 @@ impl Conn {
             sockopt::limit_unsent(stream, self.unsent_limit.bytes());
         }
         if self.backlog_limit.needs_trial(self.queue.len())
+            && self.writable
             && matches!(self.phase, Phase::Open)
             && !matches!(&self.layer, Layer::Tls(session) if !session.is_established())
         {
@@ -264,18 +265,20 @@ impl Conn {
         }
         let mut written = 0;
         while self.writable && (!self.queue.is_empty() || matches!(self.layer, Layer::Tls(_))) {
-            let slice_size = self.backlog_limit.slice_size();
-            if let Some(size) = slice_size
+            if self.backlog_limit.slice_size().is_some()
                 && !self.queue.is_empty()
                 && !matches!(&self.layer, Layer::Tls(session) if session.wants_write())
             {
                 if !self.queue.is_next_urgent()
-                    && sample(stream, system_calls).is_some_and(|s| !self.backlog_limit.admit(s))
+                    && let Some(sample) = sample(stream, system_calls)
+                    && !self.backlog_limit.admit(sample, self.queue.len())
                 {
                     self.is_held = true;
                     break;
                 }
-                if self.may_slice {
+                if self.may_slice
+                    && let Some(size) = self.backlog_limit.slice_size()
+                {
                     self.queue.slice_next(size);
                 }
             }
@@ -283,7 +286,7 @@ impl Conn {
             let batch_size = match &self.layer {
                 Layer::Tls(session) if session.wants_write() => 0,
                 // One frame or slice.
-                _ if slice_size.is_some() => 1,
+                _ if self.backlog_limit.slice_size().is_some() => 1,
                 // TLS takes what it is offered, whether or not the kernel does.
                 Layer::Tls(_) => self.unsent_limit.bytes(),
                 Layer::PlainUnchecked | Layer::Plain => usize::MAX,
