@@ -25,9 +25,9 @@ const DEFAULT_RECEIVE_WINDOW: (u64, u64) = (256_000, 16);
 const JGROUPS_LOSS_DELAY: Duration = Duration::from_millis(400);
 /// The number of round trips for which a window reduction can be undone.
 const UNDO_ROUND_TRIPS: u32 = 8;
-/// The same for a reduction that ends slow start. A new path needs longer to learn its reordering
-/// window, and a small window grows too slowly without slow start.
-const SLOW_START_UNDO_ROUND_TRIPS: u32 = 32;
+/// The least time for which a reduction that ends slow start can be undone. A new path needs that long to
+/// learn its reordering window, and a small window grows too slowly without slow start.
+const SLOW_START_UNDO_TIME: Duration = Duration::from_millis(200);
 /// A reordering window above this many packets reveals an overflow late, so slow start then grows at a
 /// quarter of its rate, like the conservative slow start of RFC 9406.
 const WIDE_REORDERING: u64 = 64;
@@ -260,12 +260,10 @@ impl Path {
         if reduced {
             let reordering_window = self.loss_detector.reordering_window();
             let missing = (lost + reordering_window).cast_signed();
-            let round_trips = if before.is_in_slow_start() {
-                SLOW_START_UNDO_ROUND_TRIPS
-            } else {
-                UNDO_ROUND_TRIPS
-            };
-            let until = now + acked.rtt * round_trips;
+            let mut until = now + acked.rtt * UNDO_ROUND_TRIPS;
+            if before.is_in_slow_start() {
+                until = until.max(now + SLOW_START_UNDO_TIME);
+            }
             let reduction = Reduction { before, missing, peak: missing, reordering_window, until };
             self.reduction.get_or_insert(reduction);
             if self.loss.on_reduction() {
