@@ -325,7 +325,7 @@ fn check_earlier_messages(
             ("cumulative-acknowledgement", Vec::from_iter(history.members[call.caller].address))
         }
         None => {
-            // Limit: crashed sender. It is in `failed` instead of `left` if it had failed a message.
+            // As with `left`, a sender that is listed in `failed` may have been removed before it answered.
             let mut senders = outcome.failed.clone();
             senders.retain(|member| view.members().contains(member));
             senders.extend(outcome.acknowledged.iter().chain(&outcome.not_subscribed));

@@ -3,7 +3,6 @@
 
 use super::run::Run;
 use super::transition::{FlushIncompleteEvent, Transition};
-use crate::cluster::MAX_HANDSHAKE_TIME;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use crate::marks::SimMark;
@@ -178,20 +177,27 @@ pub(in crate::oracle) fn was_unreachable(
         members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
-    let spans_of = |kind| faults.spans().iter().filter(move |span| span.kind == kind);
     let was_reconnecting = || {
-        spans_of(FaultKind::Reset).any(|reset| {
-            reset.of.is_some_and(|process| members.contains(&process))
-                && reset.from <= until
-                && reset.from + MAX_HANDSHAKE_TIME >= since
-                && spans_of(FaultKind::SlowHandshakes)
-                    .any(|slow| (slow.from..slow.to).contains(&reset.from))
+        faults.spans().iter().any(|s| {
+            s.kind == FaultKind::Reset
+                && s.of.is_some_and(|process| members.contains(&process))
+                && (s.from + handshake_time(h, s.from)).min(until)
+                    >= s.from.max(since) + MIN_REPORT_WAIT
         })
     };
     stopped
         || members.iter().any(departed)
         || faults.link_outages(h).iter().copied().any(is_between)
         || SimMark::ViewMeetsSlowReconnection.reach_if(was_reconnecting())
+}
+
+/// Returns the time that the handshake of a connection takes if it is opened `at` this time.
+fn handshake_time(h: &History, at: Time) -> Duration {
+    let changes = h.entries.faults().filter_map(|entry| match entry.event {
+        EventKind::HandshakeTime(time) if entry.at <= at => Some(time),
+        _ => None,
+    });
+    changes.last().unwrap_or_default()
 }
 
 /// Returns whether the survivor `q` was following a competing view while the member of `p` waited
