@@ -53,6 +53,24 @@ fn flush_reports_a_failed_message_once() {
     });
 }
 
+#[test]
+fn member_that_fails_a_message_and_then_crashes_is_listed_as_failed() {
+    for_each(ALL, async |net, route| {
+        let [a, b] = group(&net, route).await;
+        let other_handle = a.channel.clone();
+        b.behaviour().fails_at = Some(2);
+        a.send(0..5).await;
+        assert_eq!(a.flush().await.of(b.address()), Status::Failed);
+
+        b.stall();
+        a.send(5..6).await;
+        let flushing = begin(other_handle.flush(Some(secs(30)))).await;
+        b.channel.kill();
+        let outcome = flushing.await.unwrap();
+        assert_eq!((outcome.failed, outcome.left), (vec![b.address()], Vec::new()));
+    });
+}
+
 /// The paused caller never installs a view without the member that fails.
 #[test]
 fn flush_reports_a_new_failure_after_the_caller_was_excluded() {
