@@ -608,9 +608,17 @@ impl Ledger {
         let own = multicasts.map(|(_, record)| record);
         let own = own.chain(self.forgotten.as_ref().map(|forgotten| &forgotten.record));
         let (mut last_own, mut admitted_in) = (0, None);
-        for record in own.filter(|record| record.last_sent > record.consumed) {
-            last_own = last_own.max(record.last_sent);
-            admitted_in = admitted_in.max(record.admitted_in);
+        // A failure confirms a message for its route, but only the member's reply tells a flush about it.
+        let mut last_failures = BTreeMap::<Uuid, u64>::new();
+        for record in own {
+            if record.last_sent > record.consumed {
+                last_own = last_own.max(record.last_sent);
+                admitted_in = admitted_in.max(record.admitted_in);
+            }
+            for failure in record.incidents.iter().filter(|i| i.cause == Cause::Failed) {
+                let last = last_failures.entry(failure.member).or_default();
+                *last = failure.position.max(*last);
+            }
         }
 
         let mut incidents = Vec::new();
@@ -618,7 +626,9 @@ impl Ledger {
             let cause = match change {
                 Change::Departure(peer) => {
                     let others = self.arrivals.iter().filter(|(sender, _)| *sender != member);
-                    let last_sent = others.map(|(_, at)| *at).fold(last_own, u64::max);
+                    let failure = last_failures.get(&member).copied();
+                    let last_sent =
+                        others.map(|(_, at)| *at).chain(failure).fold(last_own, u64::max);
                     let record = Record { last_sent, admitted_in, ..self.flushes.clone() };
                     record.cause_of_departure(member, &peer)
                 }

@@ -2,7 +2,7 @@
 
 use super::member::{group, group_on};
 use super::outcome::Status;
-use super::route::{ALL, NAMED, Route, STREAMS};
+use super::route::{ALL, NAMED, Route, STREAMS, WITH_LEVELS};
 use super::{config, for_each};
 use crate::simulated::{begin, join, ms, secs, size, until};
 use rgroups::{Message, SyncEnd};
@@ -68,6 +68,19 @@ fn member_that_fails_a_message_and_then_crashes_is_listed_as_failed() {
         b.channel.kill();
         let outcome = flushing.await.unwrap();
         assert_eq!((outcome.failed, outcome.left), (vec![b.address()], Vec::new()));
+    });
+}
+
+#[test]
+fn flush_lists_a_member_that_has_reported_a_failure_to_a_send_and_left() {
+    for_each(WITH_LEVELS, async |net, route| {
+        let [a, b] = group(&net, route).await;
+        b.behaviour().fails_at = Some(0);
+        assert_eq!(a.send_and_wait(0).await.of(b.address()), Status::Failed);
+        b.channel.clone().close().await.unwrap();
+        until(|| size(&a.channel) == 1).await;
+        assert_eq!(a.flush().await.of(b.address()), Status::Left);
+        a.flush().await.assert_acknowledged_by(1);
     });
 }
 
