@@ -99,7 +99,8 @@ fn sequencer_that_leaves_under_load_delivers_a_prefix_of_the_survivors_order() {
             }
             readers.push(scope.spawn(move || {
                 let mut order = Vec::new();
-                while order.len() < 2 * PER_SENDER as usize {
+                // The sequencer reads until its stream ends, because only a poll consumes the last message.
+                while is_sequencer || order.len() < 2 * PER_SENDER as usize {
                     let is_closing = is_sequencer && !order.is_empty();
                     let event = if is_closing {
                         block_on(events.next())
