@@ -50,6 +50,13 @@ pub(super) struct Search {
     is_extended: bool,
 }
 
+impl Search {
+    /// Returns whether `local` would found a group if the search ended now.
+    fn would_found(&self, local: Uuid) -> bool {
+        !self.found.values().any(|found| found.server || found.member < local)
+    }
+}
+
 impl Discovery {
     pub(super) fn start_search(&mut self, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let unasked = self.seeds.by_preference(cx.rng()).into();
@@ -98,8 +105,10 @@ impl Discovery {
             self.ask_silent_coordinators(cx);
         }
         let Some(search) = &mut self.search else { return };
-        // Unauthenticated requests reveal no joiner, so one that starts later must be asked.
-        if multicasts && search.responded && !cx.group().has_untrusted_sockets {
+        // The response of a higher joiner says nothing about those that have missed the request. Unauthenticated
+        // requests reveal no joiner, so one that starts later must be asked.
+        let is_answered = search.responded && !search.would_found(cx.local());
+        if multicasts && is_answered && !cx.group().has_untrusted_sockets {
             return;
         }
         cx.arm(JOIN_RETRY, cx.now + self.common.join_wait / TICKS);

@@ -141,6 +141,24 @@ fn discovery_request_is_not_repeated_after_response() {
 }
 
 #[test]
+fn only_the_prospective_founder_repeats_its_request_after_a_response() {
+    let repetitions = |other_joiner| {
+        let mut s = member(2, ping());
+        join(&mut s);
+        let dest = Some(id(2).into());
+        s.arrive(
+            other_joiner,
+            wire::Message { dest, ..response(data(other_joiner, false, false)) },
+        );
+        let _ = s.sent();
+        s.run(ms(2_000));
+        sent(&mut s).len()
+    };
+    assert_eq!(repetitions(3), 7, "a lower joiner or a group may have missed the request");
+    assert_eq!(repetitions(1), 0);
+}
+
+#[test]
 fn coordinator_response_ends_search() {
     let mut s = member(1, ping());
     join(&mut s);
