@@ -86,6 +86,15 @@ impl Sample {
     }
 }
 
+/// What an unpaced connection knows about its link.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Link {
+    /// Nothing has shown that it is fast, so the next burst begins with a trial.
+    Untried,
+    /// It was fast, or a trial cannot measure it.
+    Tried,
+}
+
 /// The limit of one connection.
 #[derive(Debug)]
 pub(super) enum BacklogLimit {
@@ -93,8 +102,7 @@ pub(super) enum BacklogLimit {
         last: Option<Sample>,
         /// The bytes written since `last`.
         written: usize,
-        /// Whether nothing has shown yet that the link is fast.
-        needs_trial: bool,
+        link: Link,
     },
     /// The backlog is limited to [`TRIAL_BYTES`], until they are acknowledged or overdue.
     Trial {
@@ -107,25 +115,25 @@ pub(super) enum BacklogLimit {
 
 impl Default for BacklogLimit {
     fn default() -> Self {
-        Self::Unpaced { last: None, written: 0, needs_trial: true }
+        Self::Unpaced { last: None, written: 0, link: Link::Untried }
     }
 }
 
 impl BacklogLimit {
-    fn unpaced(last: Sample, needs_trial: bool) -> Self {
-        Self::Unpaced { last: Some(last), written: 0, needs_trial }
+    fn unpaced(last: Sample, link: Link) -> Self {
+        Self::Unpaced { last: Some(last), written: 0, link }
     }
 
     /// Returns whether [`Self::begin_trial`] is due before a write of `queued` bytes.
     pub(super) fn needs_trial(&self, queued: usize) -> bool {
-        queued >= TRIAL_BYTES && matches!(self, Self::Unpaced { needs_trial: true, .. })
+        queued >= TRIAL_BYTES && matches!(self, Self::Unpaced { link: Link::Untried, .. })
     }
 
     /// Begins a trial, unless the system provides no sample.
     pub(super) fn begin_trial(&mut self, sample: Option<Sample>) {
         *self = match sample {
             Some(start) => Self::Trial { start, held_at: None },
-            None => Self::Unpaced { last: None, written: 0, needs_trial: false },
+            None => Self::Unpaced { last: None, written: 0, link: Link::Tried },
         };
     }
 
@@ -145,8 +153,9 @@ impl BacklogLimit {
             Self::Paced(pacer) => {
                 if !pacer.update(sample) {
                     // Without a high rate, the link may still be slow.
-                    let needs_trial = pacer.rate < 2.0 * SLOW_RATE;
-                    *self = Self::unpaced(sample, needs_trial);
+                    let link =
+                        if pacer.rate < 2.0 * SLOW_RATE { Link::Untried } else { Link::Tried };
+                    *self = Self::unpaced(sample, link);
                 }
             }
             Self::Trial { start, held_at } => {
@@ -155,9 +164,10 @@ impl BacklogLimit {
                     // Nobody has polled after a short burst, so its bytes may have been acknowledged late.
                     let is_unobserved =
                         held_at.is_none() && sample.at > start.at + round_trips + SLOW_AFTER;
-                    *self = Self::unpaced(sample, is_unobserved);
+                    let link = if is_unobserved { Link::Untried } else { Link::Tried };
+                    *self = Self::unpaced(sample, link);
                 } else if sample.waits_for_receiver(start) {
-                    *self = Self::unpaced(sample, false);
+                    *self = Self::unpaced(sample, Link::Tried);
                 } else if held_at.is_some_and(|at| sample.at > at + round_trips + TRIAL_TIME) {
                     *self = Self::Paced(Box::new(Pacer::new(sample)));
                 }
@@ -165,7 +175,7 @@ impl BacklogLimit {
             Self::Unpaced { last: Some(last), .. } if shows_slow_link(last, &sample) => {
                 *self = Self::Paced(Box::new(Pacer::new(sample)));
             }
-            Self::Unpaced { needs_trial, .. } => *self = Self::unpaced(sample, *needs_trial),
+            Self::Unpaced { link, .. } => *self = Self::unpaced(sample, *link),
         }
     }
 

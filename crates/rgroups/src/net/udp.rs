@@ -41,7 +41,7 @@ const EPHEMERAL_TRIES: u32 = 32;
 const HIGHEST_PORT: u16 = u16::MAX - 200;
 
 /// The MTU that is assumed if the interface's is unknown, in bytes.
-const ETHERNET_MTU: usize = 1_500;
+pub(crate) const ETHERNET_MTU: usize = 1_500;
 /// An interface that carries datagrams of this many bytes needs no path MTU discovery.
 const UNLIMITED_DATAGRAM: usize = 65_000;
 

@@ -20,14 +20,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::checks::Checks;
+use crate::net::udp::ETHERNET_MTU;
 use crate::watch::Watch;
 
 /// The first port of UDP transports, and the number of ports that they use in turn.
 const FIRST_UDP_PORT: u16 = 32_768;
 const UDP_PORTS: usize = 28_000;
-
-/// The MTU that members assume on a link with a finite rate, in bytes.
-const ETHERNET_MTU: usize = 1_500;
 
 /// The bytes that may wait for a paused member, like a socket's receive buffer.
 const RECEIVE_BUFFER: usize = 8_000_000;

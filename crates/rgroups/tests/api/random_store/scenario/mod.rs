@@ -628,7 +628,7 @@ impl Run {
     }
 
     /// Requires that a lock outlasts its lease while there is no fault, although a member floods
-    /// its link.
+    /// its link. An unlimited link that carries UDP gets no flood.
     async fn check_lock_retention(&self) {
         let Some(channel) = self.app.shared().channels.values().last().cloned() else { return };
         match channel.lock("retained").try_lock(secs(10)).await {
