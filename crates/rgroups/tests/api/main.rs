@@ -42,6 +42,7 @@ mod prometheus;
 mod promises;
 mod random_batches;
 mod random_calls;
+mod random_cold_starts;
 mod random_faults;
 mod random_network;
 mod random_readers;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::error::ReplicaError;
+use super::node::RaftNode;
 use super::types::{Node, NodeId};
 use super::{Replica, Result};
 use crate::message::{Holding, Identity, Life};
@@ -10,7 +11,8 @@ use crate::network::{KnownStore, Live, Peers, Standing};
 use crate::state::{Command, Lineage};
 use crate::{Founders, StoreId, Time, runtime};
 
-/// The number of election timeouts after which a founding that has not succeeded is repeated.
+/// The number of election timeouts after which a founding that has not succeeded is repeated, or one that
+/// has not begun is left to a later replica of the view.
 const FOUNDING_TIMEOUT: u32 = 10;
 /// The number of election timeouts for which a store in memory may lack a leader while a later one
 /// has one.
@@ -34,6 +36,14 @@ enum Decision {
 /// Returns whether this member hears all replicas of its view, and none knows of a store.
 pub(super) fn sees_no_store(peers: &Peers, now: Time) -> bool {
     peers.hears_view(now) && peers.replicas(now).all(|live| live.info.known_store().is_none())
+}
+
+/// Returns whether the founding of `store` must give way to a store that is established, or to a founding
+/// with a lower id.
+pub(super) fn is_superseded(store: StoreId, peers: &Peers, now: Time) -> bool {
+    let copies = peers.replicas(now).filter_map(|live| live.info.copy());
+    let mut others = copies.filter(|copy| copy.identity.id != store);
+    others.any(|copy| copy.is_established || copy.identity.id < store)
 }
 
 /// Returns whether the store `own`, which was never written, yields to `rival`. The rule must not hold
@@ -93,31 +103,59 @@ impl Replica {
         is_enough.then_some(founders)
     }
 
+    /// Returns whether an earlier replica of the view will found the store once it hears all others. It may
+    /// already have begun, because its announcement takes time to arrive.
+    fn has_earlier_founder(&self, peers: &Peers, now: Time) -> bool {
+        let earlier = peers.view.iter().take_while(|member| member.address != self.cx.local);
+        earlier.filter_map(|member| peers.live(member.address, now)).any(|live| {
+            !live.is_leaving
+                && matches!(live.info.holding, Holding::Nothing { is_founder: true, .. })
+        })
+    }
+
     /// The first founder of the view starts the store. The others join it when it asks for their vote.
-    fn decide_without_copy(&self, peers: &Peers, now: Time) -> Option<Decision> {
+    fn decide_without_copy(&mut self, peers: &Peers, now: Time) -> Option<Decision> {
+        let could_found_since = self.could_found_since.take().unwrap_or(now);
         let is_pin_confirmed = self.has_only_pin && peers.copies(now).next().is_some();
         if peers.store != self.meta.store || is_pin_confirmed {
             return peers.store.clone().map(Decision::StandBy);
         }
         let founders = self.founders(peers, now).filter(|_| self.meta.store.is_none())?;
-        let is_under_way = founders.iter().any(|founder| founder.info.copy().is_some());
+        let is_under_way = peers.replicas(now).any(|live| live.info.copy().is_some());
         if is_under_way || founders[0].member != self.cx.local {
+            return None;
+        }
+        // A bad link can keep an earlier replica from ever hearing all others.
+        let patience = self.cx.config.election_timeout * FOUNDING_TIMEOUT;
+        if self.has_earlier_founder(peers, now) && now < could_found_since + patience {
+            self.could_found_since = Some(could_found_since);
             return None;
         }
         let voters = founders.iter().take(self.config.voters as usize);
         Some(Decision::Found(voters.map(|live| (live.info.id, live.info.node.clone())).collect()))
     }
 
+    /// Returns whether to abandon `node`, whose store is not established.
+    ///
+    /// The candidate or leader decides for the replicas that have voted for it. If they left on their own, it
+    /// could establish a store that has already lost its majority.
+    fn is_founding_futile(&self, node: &RaftNode, peers: &Peers, now: Time) -> bool {
+        let candidate = node.voted_for().and_then(|id| peers.reachable(id, now));
+        let candidates_copy = candidate.and_then(|live| live.info.copy());
+        let follows = candidates_copy.is_some_and(|copy| copy.identity.id == node.identity.id);
+        let has_proposed_first_command = node.leader.is_some();
+        if follows || has_proposed_first_command {
+            return false;
+        }
+        let is_overdue = now > node.started_at + node.election_time(peers, now) * FOUNDING_TIMEOUT;
+        is_superseded(node.identity.id, peers, now)
+            || is_overdue && self.founders(peers, now).is_some()
+    }
+
     fn decide(&mut self, peers: &Peers, now: Time) -> Option<Decision> {
         let Some(node) = &self.node else { return self.decide_without_copy(peers, now) };
         if !node.is_established {
-            let mut copies = peers.replicas(now).filter_map(|live| live.info.copy());
-            let is_late =
-                copies.any(|copy| copy.is_established && copy.identity.id != node.identity.id);
-            let is_overdue =
-                now > node.started_at + node.election_time(peers, now) * FOUNDING_TIMEOUT;
-            let is_futile = is_late || is_overdue && self.founders(peers, now).is_some();
-            return is_futile.then_some(Decision::Abandon);
+            return self.is_founding_futile(node, peers, now).then_some(Decision::Abandon);
         }
         let lineage = node.machine.applied().state.lineage.clone();
         if let Some(successor) = lineage.yielded_to {

@@ -117,6 +117,8 @@ struct Replica {
     next_proposal: Time,
     /// Whether `meta.store` comes from the pin, and is not in the directory yet.
     has_only_pin: bool,
+    /// Since when only an earlier replica of the view has kept this one from founding a store.
+    could_found_since: Option<Time>,
     /// When this replica last reached a majority.
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
@@ -155,6 +157,7 @@ pub(crate) fn spawn(
         epochs: 0,
         next_proposal: Time::ZERO,
         has_only_pin: false,
+        could_found_since: None,
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
         directory_lock: None,
@@ -377,6 +380,7 @@ impl Replica {
         let identity = self.meta.store.clone().ok_or(ReplicaError::LogWithoutStore)?;
         let id = (self.meta.id, identity);
         self.node = Some(RaftNode::start(&self.cx, &self.inputs, id, &self.storage, stored).await?);
+        self.could_found_since = None;
         self.had_majority_at = self.cx.now();
         self.unrivalled_at = self.cx.now();
         Ok(())

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::error::{Refusal, ReplicaError};
 use super::leader::{Completion, Leader};
+use super::lineage;
 use super::log::Log;
 use super::machine::{Machine, apply_entry};
 use super::progress::{self, Progress};
@@ -184,6 +185,12 @@ impl RaftNode {
         let content = Content { bytes: state.used_bytes(), is_written: state.lineage.is_written };
         self.fullest = Some((last, content));
         Ok(content)
+    }
+
+    /// Returns the other node that has this node's latest vote.
+    pub(super) fn voted_for(&self) -> Option<NodeId> {
+        let candidate = self.raft.metrics().borrow_watched().vote.leader_id.node_id;
+        (candidate != self.id && candidate != NOBODY).then_some(candidate)
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -386,7 +393,10 @@ impl RaftNode {
             || metrics.last_quorum_acked.is_some() && self.hears_majority(metrics, now);
         let leads = metrics.state == ServerState::Leader && has_majority;
         self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
-        if leads && self.leader.is_none() && now >= self.hold_until {
+        // The first command of an epoch would establish the store.
+        let is_superseded = !self.is_established
+            && lineage::is_superseded(self.identity.id, &self.cx.network().peers, now);
+        if leads && self.leader.is_none() && now >= self.hold_until && !is_superseded {
             *epochs += 1;
             self.progress = Progress::default();
             self.leader = Some(Leader::new(

@@ -1,8 +1,9 @@
 //! The conditions under which replicas found a store.
 
 use super::*;
-use crate::simulated::{LEASE, failure, is_available, secs, simulate, size};
+use crate::simulated::{LEASE, failure, is_available, secs, setting, simulate, size};
 use rgroups::{CoordinationErrorKind, Diagnose};
+use std::collections::BTreeSet;
 
 #[test]
 fn store_is_founded_when_enough_replicas_are_present() {
@@ -72,6 +73,98 @@ fn replicas_that_start_together_found_one_store() {
             assert_eq!((status.id, status.state_losses), (super::status(&members[0]).id, 0));
         }
     });
+}
+
+/// Starts a replica, and increments a counter as soon as it has joined.
+fn spawn_incrementing(host: &Host) -> JoinHandle<Option<(Channel, i64)>> {
+    let builder = durable(host.builder());
+    host.spawn(async move {
+        let channel = join(builder).await;
+        let value = channel.counter("n").with_timeout(secs(30)).increment().await;
+        (channel, value.expect("the store is founded"))
+    })
+}
+
+/// Checks that all replicas have incremented the counter of the same store.
+async fn assert_one_store(replicas: Vec<JoinHandle<Option<(Channel, i64)>>>) {
+    let mut members = Vec::new();
+    let mut values = BTreeSet::new();
+    for replica in replicas {
+        let (member, value) = replica.await.expect("no panic").expect("no crash");
+        assert!(values.insert(value), "{value} is repeated");
+        members.push(member);
+    }
+    until(|| members.iter().all(|member| has_voters(member, 3))).await;
+    for member in &members {
+        let own = status(member);
+        assert_eq!((own.id, own.state_losses), (status(&members[0]).id, 0), "{own}");
+        assert!(own.conflict.is_empty(), "{own}");
+    }
+}
+
+/// B must not take A for unready only because it lacks A's latest announcement.
+#[test]
+fn brief_partition_at_any_point_leaves_one_store() {
+    for offset in 80..140 {
+        println!("the partition begins after {offset} ms");
+        TestNet::run(setting("RGROUPS_SEED", 1) + offset, async |net| {
+            net.set_latency(ms(10), ms(9));
+            let [a, b, c, d, e, client] = net.hosts(["A", "B", "C", "D", "E", "client"]);
+            let mut replicas = Vec::new();
+            for host in [&a, &b] {
+                replicas.push(spawn_incrementing(host));
+                sleep(secs(2)).await;
+            }
+            // While the view with the client is installed, the other replicas queue up for a common one.
+            let _client = client.spawn(join(client.builder().store_client()));
+            sleep(ms(1)).await;
+            replicas.extend([&c, &d, &e].map(spawn_incrementing));
+            sleep(ms(offset)).await;
+            net.partition([&a, &c], [&b, &d, &e]);
+            sleep(ms(700)).await;
+            net.heal();
+            assert_one_store(replicas).await;
+        });
+    }
+}
+
+/// Starts A, and then B, which does not reach it.
+async fn start_behind_a_failed_link(net: &TestNet) -> Vec<JoinHandle<Option<(Channel, i64)>>> {
+    let [a, b] = net.hosts(["A", "B"]);
+    net.partition([&a], [&b]);
+    let first = spawn_incrementing(&a);
+    sleep(secs(1)).await;
+    vec![first, spawn_incrementing(&b)]
+}
+
+#[test]
+fn failed_link_of_the_first_replica_does_not_prevent_the_founding() {
+    simulate(async |net| {
+        let client = Node::client(&net).await;
+        let _first = start_behind_a_failed_link(&net).await;
+        let _others = net.hosts(["C", "D", "E"]).each_ref().map(spawn_incrementing);
+        until(|| has_voters(&client, 3)).await;
+        assert_eq!(voter_names(&client), ["C", "D", "E"]);
+        assert_eq!(size(&client), 6, "the founding has not waited for an exclusion");
+    });
+}
+
+/// The link recovers just when a later replica stops waiting for A, so that both begin a founding.
+#[test]
+fn two_foundings_at_once_leave_one_store() {
+    for offset in (0..250).step_by(10) {
+        println!("the later replicas start after {offset} ms");
+        TestNet::run(setting("RGROUPS_SEED", 1) + offset, async |net| {
+            net.set_latency(ms(10), ms(9));
+            let _client = Node::client(&net).await;
+            let mut replicas = start_behind_a_failed_link(&net).await;
+            sleep(ms(250 + offset)).await;
+            replicas.extend(net.hosts(["C", "D", "E"]).each_ref().map(spawn_incrementing));
+            sleep(ms(5_100)).await;
+            net.heal();
+            assert_one_store(replicas).await;
+        });
+    }
 }
 
 #[test]
