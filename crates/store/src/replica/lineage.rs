@@ -1,9 +1,10 @@
 //! Decides when a replica founds a store, gives one up, or continues one alone.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::error::ReplicaError;
-use super::node::RaftNode;
+use super::node::{RaftNode, Stage};
 use super::types::{Node, NodeId};
 use super::{Replica, Result};
 use crate::message::{Holding, Identity, Life};
@@ -33,17 +34,18 @@ enum Decision {
     Propose(Command),
 }
 
+/// The time during which only an earlier replica of the view has kept this one from founding a store. Each
+/// join of a replica interrupts it.
+#[derive(Debug, Default)]
+pub(super) struct WaitForFounder {
+    total: Duration,
+    /// The time of the previous review, if the replica was waiting then.
+    reviewed_at: Option<Time>,
+}
+
 /// Returns whether this member hears all replicas of its view, and none knows of a store.
 pub(super) fn sees_no_store(peers: &Peers, now: Time) -> bool {
     peers.hears_view(now) && peers.replicas(now).all(|live| live.info.known_store().is_none())
-}
-
-/// Returns whether the founding of `store` must give way to a store that is established, or to a founding
-/// with a lower id.
-pub(super) fn is_superseded(store: StoreId, peers: &Peers, now: Time) -> bool {
-    let copies = peers.replicas(now).filter_map(|live| live.info.copy());
-    let mut others = copies.filter(|copy| copy.identity.id != store);
-    others.any(|copy| copy.is_established || copy.identity.id < store)
 }
 
 /// Returns whether the store `own`, which was never written, yields to `rival`. The rule must not hold
@@ -115,7 +117,7 @@ impl Replica {
 
     /// The first founder of the view starts the store. The others join it when it asks for their vote.
     fn decide_without_copy(&mut self, peers: &Peers, now: Time) -> Option<Decision> {
-        let could_found_since = self.could_found_since.take().unwrap_or(now);
+        let waited = self.wait_for_founder.reviewed_at.take().map_or(Duration::ZERO, |at| now - at);
         let is_pin_confirmed = self.has_only_pin && peers.copies(now).next().is_some();
         if peers.store != self.meta.store || is_pin_confirmed {
             return peers.store.clone().map(Decision::StandBy);
@@ -123,12 +125,14 @@ impl Replica {
         let founders = self.founders(peers, now).filter(|_| self.meta.store.is_none())?;
         let is_under_way = peers.replicas(now).any(|live| live.info.copy().is_some());
         if is_under_way || founders[0].member != self.cx.local {
+            self.wait_for_founder = WaitForFounder::default();
             return None;
         }
         // A bad link can keep an earlier replica from ever hearing all others.
         let patience = self.cx.config.election_timeout * FOUNDING_TIMEOUT;
-        if self.has_earlier_founder(peers, now) && now < could_found_since + patience {
-            self.could_found_since = Some(could_found_since);
+        self.wait_for_founder.total += waited;
+        if self.has_earlier_founder(peers, now) && self.wait_for_founder.total < patience {
+            self.wait_for_founder.reviewed_at = Some(now);
             return None;
         }
         let voters = founders.iter().take(self.config.voters as usize);
@@ -136,25 +140,16 @@ impl Replica {
     }
 
     /// Returns whether to abandon `node`, whose store is not established.
-    ///
-    /// The candidate or leader decides for the replicas that have voted for it. If they left on their own, it
-    /// could establish a store that has already lost its majority.
     fn is_founding_futile(&self, node: &RaftNode, peers: &Peers, now: Time) -> bool {
-        let candidate = node.voted_for().and_then(|id| peers.reachable(id, now));
-        let candidates_copy = candidate.and_then(|live| live.info.copy());
-        let follows = candidates_copy.is_some_and(|copy| copy.identity.id == node.identity.id);
-        let has_proposed_first_command = node.leader.is_some();
-        if follows || has_proposed_first_command {
-            return false;
-        }
         let is_overdue = now > node.started_at + node.election_time(peers, now) * FOUNDING_TIMEOUT;
-        is_superseded(node.identity.id, peers, now)
-            || is_overdue && self.founders(peers, now).is_some()
+        let should_end =
+            node.is_superseded(peers, now) || is_overdue && self.founders(peers, now).is_some();
+        should_end && node.may_abandon(peers, now)
     }
 
     fn decide(&mut self, peers: &Peers, now: Time) -> Option<Decision> {
         let Some(node) = &self.node else { return self.decide_without_copy(peers, now) };
-        if !node.is_established {
+        if node.stage != Stage::Established {
             return self.is_founding_futile(node, peers, now).then_some(Decision::Abandon);
         }
         let lineage = node.machine.applied().state.lineage.clone();

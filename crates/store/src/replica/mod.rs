@@ -34,7 +34,8 @@ use tokio::sync::{Semaphore, mpsc};
 
 use self::error::{Refusal, ReplicaError};
 use self::leader::Completion;
-use self::node::RaftNode;
+use self::lineage::WaitForFounder;
+use self::node::{RaftNode, Stage};
 use self::transfers::Transfers;
 use self::types::{
     LogId, NOBODY, Node, NodeId, RaftSnapshot, SnapshotMeta, StoredMembership, Vote,
@@ -117,8 +118,7 @@ struct Replica {
     next_proposal: Time,
     /// Whether `meta.store` comes from the pin, and is not in the directory yet.
     has_only_pin: bool,
-    /// Since when only an earlier replica of the view has kept this one from founding a store.
-    could_found_since: Option<Time>,
+    wait_for_founder: WaitForFounder,
     /// When this replica last reached a majority.
     had_majority_at: Time,
     /// When its store last had a leader, or no unrelated store had one.
@@ -157,7 +157,7 @@ pub(crate) fn spawn(
         epochs: 0,
         next_proposal: Time::ZERO,
         has_only_pin: false,
-        could_found_since: None,
+        wait_for_founder: WaitForFounder::default(),
         had_majority_at: Time::ZERO,
         unrivalled_at: Time::ZERO,
         directory_lock: None,
@@ -380,7 +380,7 @@ impl Replica {
         let identity = self.meta.store.clone().ok_or(ReplicaError::LogWithoutStore)?;
         let id = (self.meta.id, identity);
         self.node = Some(RaftNode::start(&self.cx, &self.inputs, id, &self.storage, stored).await?);
-        self.could_found_since = None;
+        self.wait_for_founder = WaitForFounder::default();
         self.had_majority_at = self.cx.now();
         self.unrivalled_at = self.cx.now();
         Ok(())
@@ -399,7 +399,8 @@ impl Replica {
         self.start(Stored::default()).await?;
         // The other founders accept the request for their vote only after this announcement.
         self.announce()?;
-        let Some(node) = &self.node else { return Ok(()) };
+        let Some(node) = &mut self.node else { return Ok(()) };
+        node.stage = Stage::Initiated;
         node.raft.initialize(voters).await.map_err(ReplicaError::raft)
     }
 
@@ -587,8 +588,10 @@ impl Replica {
         let Some(copy) = copy else { return Ok(()) };
         self.reset(self.meta.id, Some(copy.identity), true).await?;
         self.start(Stored::default()).await?;
-        if let Some(node) = &mut self.node {
-            node.is_established = copy.is_established;
+        if let Some(node) = &mut self.node
+            && copy.is_established
+        {
+            node.stage = Stage::Established;
         }
         self.announce()
     }

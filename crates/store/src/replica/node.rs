@@ -12,7 +12,6 @@ use tokio::sync::mpsc;
 
 use super::error::{Refusal, ReplicaError};
 use super::leader::{Completion, Leader};
-use super::lineage;
 use super::log::Log;
 use super::machine::{Machine, apply_entry};
 use super::progress::{self, Progress};
@@ -39,6 +38,17 @@ const MAX_LOG: u64 = 256_000_000;
 /// openraft's election timeout and leader lease, in election timeouts. [`Timers`] acts long before.
 const RAFT_TIMEOUT: u64 = 120;
 
+/// How far the founding of a node's store has come, as far as that node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// This node has begun the founding, and has run ever since.
+    Initiated,
+    /// It has joined the founding, or has restarted. Another node may have appended the first command.
+    Undecided,
+    /// The store has a command, so clients may have used it.
+    Established,
+}
+
 pub(super) struct RaftNode {
     cx: Arc<Context>,
     inputs: mpsc::UnboundedSender<ReplicaInput>,
@@ -47,7 +57,7 @@ pub(super) struct RaftNode {
     pub(super) raft: Raft,
     pub(super) machine: Machine,
     log: Log,
-    pub(super) is_established: bool,
+    pub(super) stage: Stage,
     pub(super) started_at: Time,
     pub(super) leader: Option<Leader>,
     progress: Progress,
@@ -133,7 +143,7 @@ impl RaftNode {
             raft,
             machine,
             log,
-            is_established,
+            stage: if is_established { Stage::Established } else { Stage::Undecided },
             started_at: now,
             leader: None,
             progress: Progress::default(),
@@ -187,10 +197,34 @@ impl RaftNode {
         Ok(content)
     }
 
-    /// Returns the other node that has this node's latest vote.
-    pub(super) fn voted_for(&self) -> Option<NodeId> {
+    /// Returns whether the founding of this node's store must give way to another store.
+    ///
+    /// Only its initiator gives way to a founding with a lower id. That may be the remnant of a crash, for
+    /// which the other nodes must not desert a store that is established at a node that is down.
+    pub(super) fn is_superseded(&self, peers: &Peers, now: Time) -> bool {
+        if self.stage == Stage::Established {
+            return false;
+        }
+        let own = self.identity.id;
+        let copies = || peers.replicas(now).filter_map(|live| live.info.copy());
+        if copies().any(|copy| copy.identity.id == own && copy.is_established) {
+            return false;
+        }
+        let is_initiator = self.stage == Stage::Initiated;
+        copies().any(|copy| copy.is_established || is_initiator && copy.identity.id < own)
+    }
+
+    /// Returns whether this node may decide to abandon its founding.
+    ///
+    /// A live candidate or leader decides for the nodes that have voted for it. If they left on their own, it
+    /// could establish a store that has already lost its majority.
+    pub(super) fn may_abandon(&self, peers: &Peers, now: Time) -> bool {
         let candidate = self.raft.metrics().borrow_watched().vote.leader_id.node_id;
-        (candidate != self.id && candidate != NOBODY).then_some(candidate)
+        let candidates_copy = peers.reachable(candidate, now).and_then(|live| live.info.copy());
+        let follows = candidate != self.id
+            && candidates_copy.is_some_and(|copy| copy.identity.id == self.identity.id);
+        let has_proposed_first_command = self.leader.is_some();
+        !follows && !has_proposed_first_command
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -251,7 +285,10 @@ impl RaftNode {
         self.log.audit.check_log()?;
         metrics.running_state.clone().map_err(ReplicaError::raft)?;
         let now = self.cx.now();
-        self.is_established = self.is_established || self.log.has_commands();
+        if self.stage != Stage::Established && self.log.has_commands() {
+            self.stage = Stage::Established;
+        }
+        let is_established = self.stage == Stage::Established;
         self.update_epoch(&metrics, config, epochs, now);
         let mut leading = None;
         if let Some(leader) = &mut self.leader {
@@ -276,13 +313,13 @@ impl RaftNode {
         let applied = self.machine.applied();
         Ok(CopyInfo {
             identity: self.identity.clone(),
-            is_established: self.is_established,
+            is_established,
             term: metrics.current_term,
             last_log: self.log.last().max(applied.meta.last_log_id),
             membership: *membership.log_id(),
             voters,
             target_voters: match applied.state.target_voters {
-                0 if self.is_established => config.voters,
+                0 if is_established => config.voters,
                 0 => config.founder_count() as u32,
                 target => target,
             },
@@ -394,8 +431,7 @@ impl RaftNode {
         let leads = metrics.state == ServerState::Leader && has_majority;
         self.leader.take_if(|leader| !leads || was_paused || leader.term != metrics.current_term);
         // The first command of an epoch would establish the store.
-        let is_superseded = !self.is_established
-            && lineage::is_superseded(self.identity.id, &self.cx.network().peers, now);
+        let is_superseded = self.is_superseded(&self.cx.network().peers, now);
         if leads && self.leader.is_none() && now >= self.hold_until && !is_superseded {
             *epochs += 1;
             self.progress = Progress::default();

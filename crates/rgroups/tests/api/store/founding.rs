@@ -149,6 +149,23 @@ fn failed_link_of_the_first_replica_does_not_prevent_the_founding() {
     });
 }
 
+#[test]
+fn churn_does_not_prolong_the_wait_for_the_first_replica() {
+    simulate(async |net| {
+        net.set_latency(ms(10), Duration::ZERO);
+        let client = Node::client(&net).await;
+        let _first = start_behind_a_failed_link(&net).await;
+        let _others = net.hosts(["C", "D", "E"]).each_ref().map(spawn_incrementing);
+        sleep(secs(1)).await;
+        let mut newcomers = Vec::new();
+        for index in 0..5 {
+            newcomers.push(spawn_incrementing(&net.host(&format!("N{index}"))));
+            sleep(secs(2)).await;
+        }
+        assert!(is_available(&client), "{}", status(&client));
+    });
+}
+
 /// The link recovers just when a later replica stops waiting for A, so that both begin a founding.
 #[test]
 fn two_foundings_at_once_leave_one_store() {

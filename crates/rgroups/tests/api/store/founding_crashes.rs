@@ -148,6 +148,45 @@ fn crash_of_a_founder_at_any_point_leaves_one_store() {
     }
 }
 
+/// A has crashed in a first attempt, whose store has the lower id. That must not end the second attempt, which
+/// may be established at a replica that is down.
+#[test]
+fn remnant_of_an_earlier_founding_leaves_the_majority_of_a_later_one_intact() {
+    let seed = setting("RGROUPS_SEED", 1);
+    let duration = duration_of_a_founding(seed);
+    let offsets = || (0..=duration).step_by(LATENCY as usize);
+    for (first, second) in
+        offsets().take(4).flat_map(|first| offsets().map(move |second| (first, second)))
+    {
+        println!("A crashes after {first} ms, and the power fails {second} ms after D has joined");
+        TestNet::run(seed, async |net| {
+            let founding = Founding::begin(&net, durable).await;
+            sleep(ms(first)).await;
+            founding.crash(0);
+            sleep(secs(15)).await;
+            let d = net.host("D");
+            let _first_join = d.spawn(join(durable(d.builder())));
+            while size(&founding.members()[0]) < 3 {
+                sleep(ms(1)).await;
+            }
+            sleep(ms(second)).await;
+            founding.crash(1);
+            founding.crash(2);
+            d.crash();
+
+            let [a, b, c] = &founding.hosts;
+            for host in [a, c, &d] {
+                founding.start(host, durable).await;
+            }
+            sleep(secs(3)).await;
+            founding.start(b, durable).await;
+            let is_sound =
+                |member: &Channel| is_available(member) && status(member).conflict.is_empty();
+            until(|| founding.members().iter().all(is_sound)).await;
+        });
+    }
+}
+
 /// After a crash at any step, the remaining founders either complete the founding or say that they are too few.
 #[test]
 fn founding_that_cannot_complete_is_reported() {
