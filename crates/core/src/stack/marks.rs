@@ -63,6 +63,8 @@ pub enum Mark {
     RemovedMemberChallenged,
     /// A join request is challenged because another subgroup may have removed its sender.
     JoinChallengedAfterMerge,
+    /// The join timer expires before discovery has ended its search.
+    JoinTimerAwaitsSearch,
     /// A member acknowledges a view for the second time.
     RetransmittedViewAcknowledged,
     /// The coordinator of a merged view drops a join request that waited during the merge.
@@ -157,6 +159,8 @@ pub enum Mark {
     HeldOrderedTailReported,
     /// `FlushIncomplete` names an author that was a member only in skipped views.
     AuthorOfSkippedViewReported,
+    /// A member delivers the stream of a sequencer all of whose views it skips.
+    SkippedTermDelivered,
     /// After a merge, a member of this partition forwards a message again that this member has delivered.
     OwnSideForwardsAgain,
     /// A message without loopback in an ordered run is reported to state transfer as skipped.

@@ -61,8 +61,6 @@ impl<T> Reply<T> {
 pub enum SearchStatus {
     /// The result of a search is conclusive.
     Conclusive,
-    /// The running search needs longer than usual to ask all hosts, and will report its result.
-    Extended,
     /// No lookup of the discovery source has succeeded yet.
     SourceUnread,
 }

@@ -256,9 +256,7 @@ impl Discovery {
     }
 
     pub(super) fn search_status(&self) -> SearchStatus {
-        if self.search.as_ref().is_some_and(|search| search.is_extended) {
-            SearchStatus::Extended
-        } else if self.lookups.as_ref().is_some_and(|lookups| !lookups.has_result()) {
+        if self.lookups.as_ref().is_some_and(|lookups| !lookups.has_result()) {
             SearchStatus::SourceUnread
         } else {
             SearchStatus::Conclusive

@@ -20,7 +20,7 @@ use crate::types::capabilities::is_rgroups;
 use crate::types::extension::Extension;
 use crate::wire::{self, ProtId, SeqnoPair};
 use crate::{
-    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Purpose,
+    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, Mark, MembershipEvent, Message, Purpose,
     Query, Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeSet;
@@ -94,7 +94,7 @@ impl Gms {
         let local = cx.local();
         self.join.partial_result.extend_from_slice(members);
         let is_conclusive = members.iter().any(|f| f.coordinator && self.join.trusts(f));
-        if !is_conclusive && cx.ask_all_below(|reply| Query::IsSearching(reply)).contains(&true) {
+        if !is_conclusive && is_searching(cx) {
             return;
         }
         let members = core::mem::take(&mut self.join.partial_result);
@@ -168,7 +168,8 @@ impl Gms {
     /// Handles the expiry of the join timer.
     pub(super) fn join_timer(&mut self, cx: &mut Cx<'_>) {
         match self.role {
-            Role::Discovering if search_status(cx) == SearchStatus::Extended => {
+            Role::Discovering if is_searching(cx) => {
+                cx.mark(Mark::JoinTimerAwaitsSearch);
                 cx.arm(JOIN, cx.now + self.config.join_timeout.max(RESPONSE_GRACE));
             }
             Role::Discovering => self.found(&[], cx),
@@ -260,7 +261,7 @@ impl Gms {
         if self.has_live_members(cx.now) {
             return self.await_coordinator(cx);
         }
-        if search_status(cx) == SearchStatus::SourceUnread {
+        if has_unread_source(cx) {
             return self.await_source(cx);
         }
         match self.config.must_join_timeout {
@@ -368,10 +369,11 @@ impl Gms {
     }
 }
 
-fn search_status(cx: &Cx<'_>) -> SearchStatus {
-    let statuses = cx.ask_all_below(|reply| Query::SearchStatus(reply));
-    [SearchStatus::Extended, SearchStatus::SourceUnread]
-        .into_iter()
-        .find(|status| statuses.contains(status))
-        .unwrap_or(SearchStatus::Conclusive)
+/// Returns whether a discovery protocol has yet to report the result of its search.
+fn is_searching(cx: &Cx<'_>) -> bool {
+    cx.ask_all_below(|reply| Query::IsSearching(reply)).contains(&true)
+}
+
+fn has_unread_source(cx: &Cx<'_>) -> bool {
+    cx.ask_all_below(|reply| Query::SearchStatus(reply)).contains(&SearchStatus::SourceUnread)
 }
