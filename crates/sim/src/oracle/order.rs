@@ -8,12 +8,16 @@
 //! so they cannot repair a difference in its tail. Nor can members that a second fault separates
 //! during a synchronous view change; the `synchrony` oracle checks that they do not report such a
 //! fault without cause.
+//!
+//! A member that skips a sequencer's whole term delivers that term's stream just before its next view.
+//! These messages do not belong to the view that it leaves, whose own sequencer may have ordered them
+//! differently on the other side of a partition.
 
 use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use rgroups_core::types::capabilities;
-use rgroups_core::{Trace, Uuid, ViewId};
+use rgroups_core::{Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ordered multicasts that one member delivered in one view.
@@ -26,6 +30,8 @@ struct ViewPeriod {
     unrepaired: bool,
     /// Whether the member raised `NotSynchronous` for the view that ended this one.
     unsynchronized: bool,
+    /// The number of messages at the end of `delivered` that may belong to a skipped term.
+    of_skipped_term: usize,
 }
 
 /// Checks that each pair of members delivers its common messages in the same order.
@@ -38,11 +44,16 @@ pub fn check(h: &History) -> Vec<Violation> {
         for (b, of_b) in &incarnations[i + 1..] {
             let common_spans = common_spans(of_a, of_b);
             let mut tail = unrepaired_tails(of_a, of_b);
-            let exemption = match tail.is_empty() {
-                true => Exemption::UnsynchronizedView,
-                false => Exemption::NoTailRepair,
+            let unsynchronized = unsynchronized_tails(of_a, of_b);
+            let exemption = if !tail.is_empty() {
+                Exemption::NoTailRepair
+            } else if !unsynchronized.is_empty() {
+                Exemption::UnsynchronizedView
+            } else {
+                Exemption::SeparatedMembers
             };
-            tail.extend(unsynchronized_tails(of_a, of_b));
+            tail.extend(unsynchronized);
+            tail.extend(skipped_terms(of_a, of_b));
             let outside_tail = |span: &[MessageId]| -> Vec<MessageId> {
                 span.iter().copied().filter(|m| !tail.contains(m)).collect()
             };
@@ -94,6 +105,9 @@ fn difference_after_leave(
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let mut periods: Vec<ViewPeriod> = Vec::new();
     let mut unsynchronized_views = BTreeSet::new();
+    let mut installed: Option<&View> = None;
+    // The times of the deliveries in the installed view.
+    let mut delivered_at = Vec::new();
     for (_, f) in h.entries_of(incarnation) {
         match &f.event {
             EventKind::Trace(Trace::NotSynchronous { view }) => {
@@ -102,13 +116,20 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
             EventKind::View(v) => {
                 if let Some(ended) = periods.last_mut() {
                     ended.unsynchronized = unsynchronized_views.contains(&v.id);
+                    if installed.is_some_and(|previous| skips_a_term(previous, v)) {
+                        ended.of_skipped_term =
+                            delivered_at.iter().filter(|at| **at == f.at).count();
+                    }
                 }
+                installed = Some(v);
+                delivered_at.clear();
                 periods.push(ViewPeriod {
                     view: v.id,
                     sequencer: v.coordinator(),
                     delivered: Vec::new(),
                     unrepaired: false,
                     unsynchronized: false,
+                    of_skipped_term: 0,
                 })
             }
             EventKind::Trace(Trace::FlushIncomplete { of })
@@ -122,6 +143,7 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
                 if h.message(*message).ordered =>
             {
                 periods.last_mut().into_iter().for_each(|s| s.delivered.push(*message));
+                delivered_at.push(f.at);
             }
             _ => {}
         }
@@ -146,6 +168,22 @@ fn unsynchronized_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageI
     common_views(a, b)
         .filter(|&(i, j)| a[i].unsynchronized && b[j].unsynchronized)
         .flat_map(|(i, j)| delivered_by_one(&a[i..=i], &b[j..=j]))
+        .collect()
+}
+
+/// Returns whether `next` skips a view, and lacks both the sequencer of `previous` and its successor.
+fn skips_a_term(previous: &View, next: &View) -> bool {
+    let removed = previous.members.iter().take_while(|member| !next.contains(**member));
+    next.id.id > previous.id.id + 1 && removed.count() >= 2
+}
+
+/// Returns the messages of skipped terms with which two members leave a common view for different ones.
+fn skipped_terms(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
+    let next_view = |periods: &[ViewPeriod], index: usize| periods.get(index + 1).map(|p| p.view);
+    common_views(a, b)
+        .filter(|&(i, j)| next_view(a, i) != next_view(b, j))
+        .flat_map(|(i, j)| [&a[i], &b[j]])
+        .flat_map(|period| period.delivered.iter().rev().take(period.of_skipped_term).copied())
         .collect()
 }
 
@@ -238,6 +276,7 @@ mod tests {
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired,
             unsynchronized: false,
+            of_skipped_term: 0,
         };
         let tail =
             |reported| unrepaired_tails(&[period(&[1, 2], reported)], &[period(&[1], false)]);
@@ -263,6 +302,7 @@ mod tests {
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired: number == 5,
             unsynchronized: false,
+            of_skipped_term: 0,
         };
         let ahead = [period(3, B, &[1]), period(4, A, &[2, 3]), period(5, A, &[])];
         let behind = [period(3, B, &[]), period(4, A, &[]), period(5, A, &[2])];
@@ -285,6 +325,29 @@ mod tests {
             }
             deliver(&mut h, B, tail);
             assert_eq!(check(&h).is_empty(), warned.len() == 2, "{warned:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_skipped_term_may_contradict_the_sequencer_of_the_ended_view() {
+        let cases = [
+            (5, &[C][..], true, true),
+            (5, &[C], false, false),
+            (4, &[C], true, false),
+            (5, &[B, C], true, false),
+        ];
+        for (number, members, delivers_at_the_view, passes) in cases {
+            let mut h = three_members_in_one_view();
+            let (m1, m2) = (send(&mut h, B, None), send(&mut h, C, None));
+            [m1, m2].into_iter().for_each(|m| deliver(&mut h, A, m));
+            [m2, m1].into_iter().for_each(|m| deliver(&mut h, C, m));
+            install(&mut h, C, number, members[0], members);
+            if delivers_at_the_view {
+                let end = now(&h);
+                h.entries.iter_mut().rev().take(3).for_each(|entry| entry.at = end);
+            }
+            let case = (number, members, delivers_at_the_view);
+            assert_eq!(check(&h).is_empty(), passes, "{case:?}");
         }
     }
 

@@ -329,6 +329,7 @@ impl Sequencer {
             };
             let first_held = messages.iter().position(is_of_joiner).unwrap_or(messages.len());
             let held = messages.split_off(first_held);
+            cx.mark(Mark::SkippedTermDelivered);
             self.deliver_all(src, messages, cx);
             if !held.is_empty() {
                 self.delivering.buffered_before_view.insert(src, held);
