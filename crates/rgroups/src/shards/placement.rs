@@ -37,6 +37,10 @@ impl Hosts {
         self.0.is_empty()
     }
 
+    pub(super) fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.0.iter().map(|(host, _)| *host)
+    }
+
     pub(super) fn has_other_than(&self, member: Address) -> bool {
         self.0.iter().any(|(host, _)| *host != member)
     }

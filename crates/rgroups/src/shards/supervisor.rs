@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rgroups::{Availability, Channel, Diagnose, DrainGuard};
+use rgroups::{Availability, Channel, Diagnose, DrainGuard, NotReady};
 
 use super::directory::Directory;
 use super::hosted::HostedShards;
@@ -22,6 +22,8 @@ use super::{ShardError, final_save};
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause before the member tries again to become a host.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How often a host checks whether the group has excluded it.
+const EXCLUSION_INTERVAL: Duration = Duration::from_secs(1);
 /// The most time for which the idle shards of a suspended directory wait for the handlers of others. The voter
 /// that has suspended it is shutting down, and waits for the saves. Handlers that run for as long again are
 /// cancelled.
@@ -137,10 +139,16 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
         }
     }
 
-    /// Lists this member in the directory, and follows its hosts for as long as it has this member's count.
+    /// Lists this member in the directory, and follows its hosts for as long as it has this member's count
+    /// and the member is not [excluded](Self::is_excluded).
     async fn follow(self: &Arc<Self>, directory: &Directory) -> Result<(), ShardError> {
         directory.record_count().await?;
         let mut replica = directory.replica().await?;
+        while let Some(hosts) = replica.hosts()?
+            && self.is_excluded(&hosts).await
+        {
+            self.channel.sleep(EXCLUSION_INTERVAL).await;
+        }
         let _entry = directory.enlist().await?;
         while let Some(hosts) = replica.hosts()? {
             if hosts.is_empty() && self.slots.iter().any(|slot| slot.lock().serving().is_some()) {
@@ -151,11 +159,39 @@ impl<S: Send + Sync + 'static> HostedShards<S> {
             if hosts.is_empty() {
                 self.cancel_handlers_after(SUSPENSION_GRACE).await;
             }
-            if !replica.changed().await {
-                break;
+            match until(self.wait_until_excluded(&hosts), replica.changed()).await {
+                Some(true) => {}
+                Some(false) => break,
+                None => {
+                    let text = "this member gives up its shards until it is back in the group";
+                    self.log_warning("RG0221", text);
+                    break;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the group has excluded this member, and other `hosts` can take its shards. Callers do not
+    /// reach such a member, although it may still reach the store and keep its locks.
+    async fn is_excluded(&self, hosts: &Hosts) -> bool {
+        let view = self.channel.view();
+        // A health check is too expensive to be repeated all the time.
+        if hosts.addresses().all(|host| view.contains(host)) {
+            return false;
+        }
+        let health = self.channel.monitor().health().await;
+        health.not_ready().iter().any(|reason| match reason {
+            NotReady::LinkFailed | NotReady::Rejoining => true,
+            NotReady::ReaderStuck => view.members().len() == 1,
+            _ => false,
+        })
+    }
+
+    async fn wait_until_excluded(&self, hosts: &Hosts) {
+        while !self.is_excluded(hosts).await {
+            self.channel.sleep(EXCLUSION_INTERVAL).await;
+        }
     }
 
     /// Lets the revoked shards be saved after `grace`, even if their load never ends.

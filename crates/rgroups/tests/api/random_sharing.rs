@@ -343,6 +343,17 @@ async fn disturb(world: &World, net: &TestNet, network: Network, hosts: &[Host],
     }
 }
 
+async fn call_every_shard(world: &World, channel: &Channel, when: &str) {
+    let client = SHARDS.client(channel);
+    for index in 0..SHARD_COUNT {
+        let key = (KEYS..).find(|key| SHARDS.shard_of(key).ok() == Some(index));
+        let id = world.add_request(key, false) as u64;
+        let options = RoutedOptions::default().with_timeout(secs(1));
+        let result = client.call_with(&key.expect("a key"), BY_KEY, &(id, 0), options).await;
+        world.lock().require(result.is_ok(), || format!("shard {index} {when}: {result:?}"));
+    }
+}
+
 async fn run(net: TestNet, seed: u64, world: &World) {
     let (network, is_calm) = (Network::of(seed), seed.is_multiple_of(4));
     network.prepare(&net);
@@ -367,13 +378,12 @@ async fn run(net: TestNet, seed: u64, world: &World) {
     world
         .lock()
         .require(entries == Ok(hosts.len() + 1), || format!("the directory has {entries:?}"));
-    let client = SHARDS.client(channel);
-    for index in 0..SHARD_COUNT {
-        let key = (KEYS..).find(|key| SHARDS.shard_of(key).ok() == Some(index));
-        let id = world.add_request(key, false) as u64;
-        let options = RoutedOptions::default().with_timeout(secs(1));
-        let result = client.call_with(&key.expect("a key"), BY_KEY, &(id, 0), options).await;
-        world.lock().require(result.is_ok(), || format!("shard {index} at rest: {result:?}"));
+    call_every_shard(world, channel, "at rest").await;
+    if seed % 4 == 1 {
+        net.partition([&hosts[1]], [&hosts[hosts.len() - 1]]);
+        sleep(secs(50)).await;
+        call_every_shard(world, channel, "beside a failed link").await;
+        net.heal();
     }
     for channel in channels.values().rev() {
         let _ = channel.shutdown(secs(30)).await;

@@ -226,6 +226,48 @@ fn keys_return_within_a_lease_and_two_seconds_of_losing_any_voter() {
     }
 }
 
+/// The excluded host still reaches the store, so neither its entry nor its locks expire.
+#[test]
+fn host_that_a_failed_link_keeps_out_hands_its_shards_over_until_it_returns() {
+    for config in [Config::tcp([]), Config::udp()] {
+        simulate(async |net| {
+            let database = Database::default();
+            let caller = join(net.host("caller").builder_with(config.clone()).voters(1)).await;
+            let hosts = net.hosts(["A", "B", "C"]);
+            let mut members = Vec::new();
+            for host in &hosts {
+                let builder = host.builder_with(config.clone()).store_client();
+                members.push(join(database.add_host(COUNTERS, builder)).await);
+            }
+            sleep(LEASE * 2).await;
+            let client = COUNTERS.client(&caller);
+            let increment_all = async |expected| {
+                for result in
+                    join_all((0..100).map(async |key| client.call(&key, ADD, &0).await)).await
+                {
+                    assert_eq!(result, Ok(expected));
+                }
+            };
+            increment_all(1).await;
+            let owners = database.lock().owners.clone();
+
+            net.partition([&hosts[1]], [&hosts[2]]);
+            until(|| caller.view().members().len() == 3).await;
+            // The excluded member needs about this long to install a view of its own.
+            sleep(secs(10)).await;
+            increment_all(2).await;
+            let loads = database.lock().loads;
+            sleep(secs(120)).await;
+            increment_all(3).await;
+            assert_eq!(database.lock().loads, loads, "the shards stay where they are");
+
+            net.heal();
+            until(|| database.lock().owners == owners).await;
+            increment_all(4).await;
+        });
+    }
+}
+
 #[test]
 fn lost_lease_cancels_the_handler_without_a_save() {
     for method in [ADD, ADD.idempotent()] {
