@@ -464,14 +464,14 @@ impl Stack {
     ///
     /// Returns any error of `out`.
     pub fn write_state(&self, out: &mut dyn core::fmt::Write) -> core::fmt::Result {
-        let Inner { group, changes, out: emitted, loopback, timers, rng, net, app, .. } =
+        let Inner { group, changes, out: emitted, loopback, timers, rng, net, app, mutant, .. } =
             &self.inner;
         for layer in &self.layers {
             writeln!(out, "{layer:?}")?;
         }
         writeln!(out, "{group:?} {:?}", timers.in_order().collect::<Vec<_>>())?;
         writeln!(out, "{rng:?} {} {:?} {:?}", self.started, self.work, self.stalled())?;
-        writeln!(out, "{changes:?} {emitted:?} {loopback:?} {net:?} {app:?}")
+        writeln!(out, "{changes:?} {emitted:?} {loopback:?} {net:?} {app:?} {mutant:?}")
     }
 
     /// Reports every counter and gauge as (layer, name, value).
