@@ -51,6 +51,8 @@ struct Connection {
     /// Its last write that has arrived, and its highest request that is applied.
     last_write: RequestId,
     last_applied: RequestId,
+    /// Whether its lease has been renewed, or it has said that it needs none.
+    has_renewed: bool,
 }
 
 /// Work that waits for a barrier.
@@ -190,8 +192,13 @@ impl Leader {
         if let ToLeader::Hello { lease, .. } = message {
             if self.connections.get(&member).is_none_or(|known| known.number < number) {
                 self.disconnect(member);
-                let connection =
-                    Connection { number, session: None, last_write: 0, last_applied: 0 };
+                let connection = Connection {
+                    number,
+                    session: None,
+                    last_write: 0,
+                    last_applied: 0,
+                    has_renewed: false,
+                };
                 self.connections.insert(member, connection);
                 let lease = lease.clamp(MIN_LEASE, self.cx.config.lease);
                 self.commands.push_back(Command::Open { member, lease, connection: number });
@@ -222,7 +229,8 @@ impl Leader {
             }
             ToLeader::Unwatch(id) => self.watchers.remove((member, id)),
             ToLeader::Goodbye => self.close(session),
-            ToLeader::Hello { .. } | ToLeader::Renew { .. } => {}
+            ToLeader::Renew { needs_lease: false, .. } => connection.has_renewed = true,
+            ToLeader::Hello { .. } => {}
         }
         true
     }
@@ -270,7 +278,10 @@ impl Leader {
                     }
                     None => self.commands.push_back(Command::Request { session, id, floor, op }),
                 },
-                Read::Renewal(sent) => self.send(member, None, ToClient::Renewed(sent)),
+                Read::Renewal(sent) => {
+                    self.send(member, None, ToClient::Renewed(sent));
+                    self.connections.entry(member).and_modify(|known| known.has_renewed = true);
+                }
                 Read::Watch(id, watch) => self.watchers.start((member, id), watch),
             }
         }
@@ -316,6 +327,14 @@ impl Leader {
             Effect::Changed(map, change) => self.watchers.note_change(&map, &change),
             Effect::ElectionChanged(name) => self.watchers.note_election(&name),
         }
+    }
+
+    /// Returns whether a client may not have renewed its lease since the last change of leader. A lease is
+    /// too short for two changes in a row. The wait is bounded, because that client may have crashed.
+    pub(super) fn awaits_renewals(&self, applied: &Applied) -> bool {
+        let has_renewed = |member| self.connections.get(member).is_some_and(|c| c.has_renewed);
+        self.cx.now() < self.since + self.cx.config.lease / 2
+            && !applied.state.sessions.values().all(|session| has_renewed(&session.member))
     }
 
     /// Ends the sessions of silent members, and advances the log time if something is due.

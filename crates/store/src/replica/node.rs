@@ -564,6 +564,7 @@ impl RaftNode {
                 let text = format!("{} is no longer a voter", name(id));
                 self.change(ChangeMembers::RemoveVoters([id].into()), Some(text));
             }
+            Some(Step::Transfer(_)) if self.awaits_renewals() => {}
             // `Seats` names only other voters. A transfer to anyone else would block all writes.
             Some(Step::Transfer(id)) => {
                 self.leader = None;
@@ -576,6 +577,10 @@ impl RaftNode {
             }
         }
         leading
+    }
+
+    fn awaits_renewals(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.awaits_renewals(&self.machine.applied()))
     }
 
     fn change(&mut self, change: ChangeMembers<NodeId, super::types::Node>, text: Option<String>) {

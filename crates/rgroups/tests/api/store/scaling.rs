@@ -1,7 +1,9 @@
 //! The procedure for scaling down in `docs/guide/operations.md`.
 
 use super::*;
-use crate::simulated::simulate;
+use crate::simulated::{secs, setting, simulate};
+use futures_util::future::join_all;
+use rgroups::Config;
 
 /// The settings of the StatefulSet, which the procedure does not change.
 fn pod(builder: ChannelBuilder) -> ChannelBuilder {
@@ -59,4 +61,30 @@ fn scaling_down_too_early_is_undone_by_scaling_up() {
         tokio::join!(b.leave(), c.leave());
         assert_eq!((read(&a, 1).await, status(&a).state_losses), (Some(1), 0));
     });
+}
+
+/// The leadership may pass to a voter that is leaving too, and then moves twice.
+#[test]
+fn lock_outlasts_the_leave_of_all_voters_on_slow_links() {
+    let first = setting("RGROUPS_SEED", 1);
+    let mut lost_in = Vec::new();
+    for seed in first..first + setting("RGROUPS_SEEDS", 20) {
+        TestNet::run(seed, async |net| {
+            net.set_latency(ms(60), ms(60));
+            net.set_loss(0.02);
+            let mut members = Vec::new();
+            for host in net.hosts(["A", "B", "C", "D", "E", "F"]) {
+                members.push(join(volatile(host.builder_with(Config::tcp([])))).await);
+            }
+            let guard = members[5].lock("l").lock().await.unwrap();
+            sleep(secs(3)).await;
+            let voters = members.iter().filter(|member| role(member) == StoreRole::Voter);
+            for result in join_all(voters.map(|voter| voter.shutdown(secs(30)))).await {
+                result.expect("leaves");
+            }
+            sleep(secs(3)).await;
+            lost_in.extend(guard.loss().map(|_| seed));
+        });
+    }
+    assert_eq!(lost_in, [0; 0], "the lock was lost with these seeds");
 }
