@@ -208,7 +208,11 @@ impl Links {
         let mut link = Link::connecting(conn, self.config.max_frame, now);
         link.in_flight = self.handshake.len();
         out.write(conn, self.handshake.clone(), TrafficClass::Urgent);
-        self.arm(conn, now + self.config.connect_timeout);
+        let mut timeout = self.config.connect_timeout;
+        if !backoff.is_zero() {
+            timeout = timeout.max(LinkConfig::MIN_RETRY_TIMEOUT);
+        }
+        self.arm(conn, now + timeout);
         self.conns.insert(conn, peer);
         self.peers.insert(peer, Peer { state: State::Active { link, standby: None }, backoff });
     }
@@ -603,7 +607,12 @@ impl Links {
             } else {
                 LinkConfig::MAX_BACKOFF.min(entry.backoff * 103 / 100)
             };
-            entry.state = State::Backoff { until: now + entry.backoff };
+            // The time by which an attempt has exceeded the configured timeout counts as backoff.
+            let failed_at = match link.phase {
+                Phase::Connecting => now.min(link.since + self.config.connect_timeout),
+                Phase::Unconfirmed | Phase::Established => now,
+            };
+            entry.state = State::Backoff { until: now.max(failed_at + entry.backoff) };
             out.counters.failed += 1;
             self.forget_failed_peers(now, LinkConfig::MAX_BACKOFF);
         }
