@@ -409,3 +409,32 @@ fn joiner_connects_over_a_long_round_trip() {
         }
     }
 }
+
+#[test]
+fn partitions_merge_while_ip_multicast_is_down() {
+    for (seed, members) in (0..12).zip([2, 3, 6, 20].into_iter().cycle()) {
+        let (mut c, names) = cluster(seed, StackPlan::udp(), members);
+        start(&mut c, &names, seed);
+        assert_group(&mut c, &names, 10);
+        c.drop_multicasts();
+        split(&mut c, &names, 30 * SECOND);
+        assert_group(&mut c, &names, 20);
+    }
+}
+
+/// The paused member has lost nobody, so only the others can begin the merge.
+#[test]
+fn paused_member_returns_while_ip_multicast_is_down() {
+    for seed in 0..12 {
+        let (mut c, names) = cluster(seed, StackPlan::udp(), 4);
+        start(&mut c, &names, seed);
+        assert_group(&mut c, &names, 10);
+        c.drop_multicasts();
+        let mut others = names.clone();
+        let paused = others.remove(seed as usize % names.len());
+        c.freeze(&paused);
+        assert_group(&mut c, &others, 30);
+        c.resume(&paused);
+        assert_group(&mut c, &names, 20);
+    }
+}

@@ -144,7 +144,9 @@ impl Gms {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
         }
         match (h.kind, &h.merge_id) {
-            (GmsKind::GetDigestReq, Some(_)) => self.receive_digest_request(src, Some(msg), cx),
+            (GmsKind::GetDigestReq, Some(id)) => {
+                self.receive_digest_request(src, Some((id, msg)), cx)
+            }
             (GmsKind::GetDigestReq, None) => self.receive_receipt_request(src, cx),
             (GmsKind::GetDigestRsp, _) => self.receive_digest(src, msg, cx),
             (GmsKind::MergeReq, Some(id)) => self.receive_merge_request(src, id, msg, cx),
@@ -264,6 +266,8 @@ impl Gms {
         let due = |at: Option<Time>| at.is_some_and(|at| at <= now);
         if due(merging.contribution.until()) {
             self.contribution_complete(cx);
+        } else if due(merging.contribution.repeat_at()) {
+            self.repeat_digest_request(cx);
         }
         let leading = self.merging.as_ref().and_then(|m| m.lead.as_ref());
         if due(leading.map(|l| l.until)) {
@@ -274,7 +278,8 @@ impl Gms {
 
     pub(super) fn arm_merge_timer(&self, cx: &mut Cx<'_>) {
         let Some(m) = &self.merging else { return };
-        let waits = [m.contribution.until(), m.lead.as_ref().map(|l| l.until)];
+        let waits =
+            [m.contribution.repeat_at(), m.contribution.until(), m.lead.as_ref().map(|l| l.until)];
         let first = waits.into_iter().flatten().fold(m.give_up_at, Time::min);
         cx.arm(MERGE, first);
     }

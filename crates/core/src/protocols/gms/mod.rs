@@ -219,6 +219,8 @@ pub struct Gms {
     merge_counter: i32,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
+    /// The representative and the merge whose digest request this member has answered last.
+    answered_digest_request: Option<(Uuid, crate::wire::MergeId)>,
     /// Unicasts from senders that are not in the view yet.
     held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains, oldest first.

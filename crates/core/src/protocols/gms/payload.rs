@@ -182,9 +182,9 @@ pub(super) fn merge_cancellation(to: Uuid, id: &MergeId) -> Message {
     message(Some(to), of_merge(GmsKind::CancelMerge, id), Body::Empty, Flags::empty())
 }
 
-/// Builds the multicast that requests each subgroup member's own digest entry.
-pub(super) fn digest_request(id: &MergeId) -> Message {
-    message(None, of_merge(GmsKind::GetDigestReq, id), Body::Empty, Flags::OOB)
+/// Builds the request for a subgroup member's own digest entry, or with `None` for those of all.
+pub(super) fn digest_request(to: Option<Uuid>, id: &MergeId) -> Message {
+    message(to, of_merge(GmsKind::GetDigestReq, id), Body::Empty, Flags::OOB)
 }
 
 /// Builds a [receipt request](crate::types::message::receipt_request_header) that no application sees.

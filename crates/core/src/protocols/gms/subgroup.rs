@@ -19,11 +19,20 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+/// `merge_timeout` divided by this is the time after which the digest request is repeated by unicast.
+const REPEAT_DIVISOR: u32 = 5;
+
 /// The state of the local partition's contribution to a merge.
 #[derive(Debug)]
 pub(super) enum Contribution {
     /// Waiting for the members' digest entries.
-    Collecting { digest: Digest, missing: BTreeSet<Uuid>, until: Time },
+    Collecting {
+        digest: Digest,
+        missing: BTreeSet<Uuid>,
+        /// When the request is repeated, unless it has been.
+        repeat_at: Option<Time>,
+        until: Time,
+    },
     /// Submitted to the leader; waiting for the merged view.
     Submitted,
 }
@@ -33,6 +42,14 @@ impl Contribution {
     pub(super) fn until(&self) -> Option<Time> {
         match self {
             Contribution::Collecting { until, .. } => Some(*until),
+            Contribution::Submitted => None,
+        }
+    }
+
+    /// Returns when the digest request must be repeated.
+    pub(super) fn repeat_at(&self) -> Option<Time> {
+        match self {
+            Contribution::Collecting { repeat_at, .. } => *repeat_at,
             Contribution::Submitted => None,
         }
     }
@@ -65,15 +82,14 @@ impl Gms {
         if !alone {
             // This member records its own digest entry only when this multicast request loops back,
             // so that the entry includes the seqno of the request itself.
-            let mut request = payload::digest_request(&id);
-            if is_rgroups(cx.local()) {
-                request.headers.put_extension(Extension::Subgroup(view.id.into()));
-            }
-            cx.send_down(with_origin(request, &view));
+            request_digest(None, &id, &view, cx);
         }
-        let until = cx.now + self.config.merge_timeout / 2;
-        let contribution =
-            Contribution::Collecting { digest: Digest::default(), missing: members, until };
+        let contribution = Contribution::Collecting {
+            digest: Digest::default(),
+            missing: members,
+            repeat_at: Some(cx.now + self.config.merge_timeout / REPEAT_DIVISOR),
+            until: cx.now + self.config.merge_timeout / 2,
+        };
         self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at });
         self.arm_merge_timer(cx);
         if alone {
@@ -81,12 +97,27 @@ impl Gms {
         }
     }
 
+    /// Repeats the digest request by unicast to the rgroups members that have not responded. IP multicast
+    /// may have failed, and the transport would not notice before they are left out of the merge.
+    pub(super) fn repeat_digest_request(&mut self, cx: &mut Cx<'_>) {
+        let (Some(merging), Some(view)) = (&mut self.merging, &self.view) else { return };
+        let Contribution::Collecting { missing, repeat_at, .. } = &mut merging.contribution else {
+            return;
+        };
+        *repeat_at = None;
+        for &member in missing.iter() {
+            if member != cx.local() && is_rgroups(member) {
+                request_digest(Some(member), &merging.id, view, cx);
+            }
+        }
+    }
+
     /// Handles GET_DIGEST_REQ, a request for this member's own digest entry. `merge_request` is the
-    /// message if it belongs to a merge.
+    /// merge's id and the message, if it belongs to a merge.
     pub(super) fn receive_digest_request(
         &mut self,
         src: Uuid,
-        merge_request: Option<&Message>,
+        merge_request: Option<(&MergeId, &Message)>,
         cx: &mut Cx<'_>,
     ) {
         let local = cx.local();
@@ -97,10 +128,16 @@ impl Gms {
         if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if let Some(request) = merge_request {
+        if let Some((id, request)) = merge_request {
+            // A second response could be taken for that of a later request.
+            let request_id = Some((src, id.clone()));
+            if self.answered_digest_request == request_id {
+                return cx.drop_from_peer(DropReason::Duplicate, Some(src));
+            }
             if !self.enter_subgroup(request) {
                 return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
+            self.answered_digest_request = request_id;
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;
@@ -230,4 +267,13 @@ impl Gms {
 fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
     let entry = cx.ask_below(|reply| Query::DigestOf(cx.local(), reply))?.get(cx.local())?;
     Some(crate::stack::mutants::merge_digest(entry, cx))
+}
+
+/// Requests the digest entry of one member of `view`, or with `None` those of all.
+fn request_digest(to: Option<Uuid>, id: &MergeId, view: &View, cx: &mut Cx<'_>) {
+    let mut request = payload::digest_request(to, id);
+    if is_rgroups(cx.local()) {
+        request.headers.put_extension(Extension::Subgroup(view.id.into()));
+    }
+    cx.send_down(with_origin(request, view));
 }

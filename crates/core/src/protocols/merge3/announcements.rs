@@ -143,15 +143,14 @@ impl Merge3 {
         }
     }
 
-    /// Announces the view id to the lost members whose probe is due.
+    /// Announces the view id to the lost members whose probe is due. A multicast reaches all of them at
+    /// once, but does not replace the unicasts, because IP multicast can fail on its own.
     pub(super) fn probe_lost_members(&mut self, cx: &mut Cx<'_>) {
-        if self.config.multicast {
-            if !self.probe.take_due(cx.now, usize::MAX).is_empty() {
-                self.announce(cx);
-            }
-            return;
+        let due = self.probe.take_due(cx.now, PROBES_PER_ROUND);
+        if self.config.multicast && !due.is_empty() {
+            self.announce(cx);
         }
-        for (member, address) in self.probe.take_due(cx.now, PROBES_PER_ROUND) {
+        for (member, address) in due {
             if let Some(at) = cx.address_of(member).or(address) {
                 cx.learn(member, None, Some(at));
                 self.send_info(member, cx);

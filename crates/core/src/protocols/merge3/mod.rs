@@ -7,8 +7,8 @@
 //! JGroups waits for its periodic check, which takes up to 48 s with the presets. This
 //! implementation reacts sooner:
 //!
-//! - A differing view id is answered immediately with the local one. Multicast and repeated replies
-//!   are limited to one per second.
+//! - A differing view id is answered immediately with the local one, by unicast if it came by unicast.
+//!   Multicast and repeated replies are limited to one per second.
 //! - A member that is alone, or a group that no joiner can find, searches every few seconds.
 //! - The prospective merge leader checks after 1 s. Other coordinators check after 5 s, in case
 //!   that member is gone.
@@ -142,7 +142,7 @@ impl Merge3 {
         cx.arm(ANNOUNCE, cx.now + wait);
     }
 
-    fn receive(&mut self, src: Uuid, h: Merge3Header, body: &Body, cx: &mut Cx<'_>) {
+    fn receive(&mut self, src: Uuid, h: Merge3Header, m: &Message, cx: &mut Cx<'_>) {
         match h {
             Merge3Header::Info { view, name, physical } => {
                 self.received += 1;
@@ -150,7 +150,7 @@ impl Merge3 {
                 cx.learn(src, name.map(Into::into), at);
                 cx.raise(Dir::Down, DiscoveryEvent::AddressLearned(src));
                 match view.as_ref().and_then(ViewId::from_wire) {
-                    Some(id) => self.receive_report(src, id, at, cx),
+                    Some(id) => self.receive_report(src, id, at, m.dest.is_none(), cx),
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
                 }
             }
@@ -161,7 +161,7 @@ impl Merge3 {
                     cx.send_down(message(dest, Merge3Header::ViewResponse, encode_view(&view)));
                 }
             }
-            Merge3Header::ViewResponse => self.receive_view(src, body, cx),
+            Merge3Header::ViewResponse => self.receive_view(src, &m.body, cx),
         }
     }
 
@@ -173,7 +173,14 @@ impl Merge3 {
         may
     }
 
-    fn receive_report(&mut self, src: Uuid, id: ViewId, at: Option<SocketAddr>, cx: &mut Cx<'_>) {
+    fn receive_report(
+        &mut self,
+        src: Uuid,
+        id: ViewId,
+        at: Option<SocketAddr>,
+        is_multicast: bool,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(own) = cx.group().view.clone() else { return };
         let has_room = self.reports.len() < MAX_REPORTS || self.reports.contains_key(&src);
         let is_news = has_room && self.reports.insert(src, id) != Some(id);
@@ -184,7 +191,8 @@ impl Merge3 {
         if is_behind {
             cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
-        if self.config.multicast {
+        // During a storm, a unicast is itself the reply to a multicast.
+        if self.config.multicast && (is_multicast || self.storm.is_active(cx.now)) {
             self.reply_to_multicast(src, is_behind, cx);
         } else if self.may_reply(cx.now) || is_news {
             self.send_info(src, cx);
@@ -313,7 +321,7 @@ impl Merge3 {
         let src = batch.src;
         batch.retain(|m| {
             match m.headers.remove(ProtId::MERGE3) {
-                Some(Header::Merge3(h)) if src != cx.local() => self.receive(src, *h, &m.body, cx),
+                Some(Header::Merge3(h)) if src != cx.local() => self.receive(src, *h, m, cx),
                 Some(_) => {}
                 None => return true,
             }
