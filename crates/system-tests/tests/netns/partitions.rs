@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 crate::tests![
     partitions_run_independently_and_merge,
     disconnected_host_merges_back,
+    partitions_merge_without_ip_multicast,
     one_way_failure_excludes_a_member_until_healed,
     partition_shorter_than_the_timeout_changes_no_view,
 ];
@@ -44,6 +45,19 @@ fn disconnected_host_merges_back() {
         all.iter_mut().for_each(|p| drop(await_view(p, &NAMES)));
         exchange_messages(&mut all, "back");
     }
+}
+
+fn partitions_merge_without_ip_multicast() {
+    let world = Testbed::new("udp");
+    let mut all = world.start_five_members(&[]);
+    (1..=5).for_each(|host| world.drop_incoming(host, "ip daddr 224.0.0.0/4"));
+    world.set_bridge_link("down");
+    let (left, right) = all.split_at_mut(3);
+    left.iter_mut().for_each(|p| drop(await_view(p, &NAMES[..3])));
+    right.iter_mut().for_each(|p| drop(await_view(p, &NAMES[3..])));
+    world.set_bridge_link("up");
+    all.iter_mut().for_each(|p| drop(await_view(p, &NAMES)));
+    exchange_messages(&mut all, "together");
 }
 
 /// Packets from E to A are dropped; all other paths work.
