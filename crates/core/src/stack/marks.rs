@@ -51,6 +51,8 @@ pub enum Mark {
     VerifiedSuspicionWithdrawn,
     /// A verification ends because the pending view removes the suspect.
     SuspectRemovedByPendingView,
+    /// A member doubts a suspicion because the transport has lost its connections to all other members.
+    TransportShowsIsolation,
 
     // Membership
     /// A coordinator sends the join response that its predecessor did not.

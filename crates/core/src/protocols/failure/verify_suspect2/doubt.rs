@@ -4,8 +4,10 @@
 //! Local Health Awareness for More Accurate Failure Detection", 2018). The delay is bounded, because
 //! the last member of a group must be able to continue.
 
+use super::link_check::LinkCheck;
 use super::{Suspect, VerifySuspect2};
-use crate::{Cx, Evidence, Uuid};
+use crate::{Cx, Evidence, Mark, Uuid};
+use alloc::vec::Vec;
 
 /// The number of timeouts for which a doubtful suspicion is verified.
 const DOUBT_TIMEOUTS: u32 = 3;
@@ -57,13 +59,24 @@ impl VerifySuspect2 {
 
     /// Doubts all suspicions if this member has lost its connections to all others. In a group of
     /// two, that is what every crash looks like.
-    pub(super) fn doubt_if_isolated(&mut self, cx: &Cx<'_>) {
+    ///
+    /// The transport's connections count too, because a socket monitor may take longer to try every
+    /// member than a refusal takes to confirm the first suspicion.
+    pub(super) fn doubt_if_isolated(&mut self, cx: &mut Cx<'_>) {
+        let is_suspected =
+            |m: &Uuid| self.suspects.get(m).is_some_and(Suspect::rests_on_connection);
+        let is_disconnected = |m: &Uuid| self.link_checks.get(m).is_some_and(LinkCheck::is_broken);
         let members = cx.group().members();
-        let lost = self.suspects.values().filter(|s| s.rests_on_connection()).count();
-        if lost > 1 && lost + 1 == members.len() {
-            for member in members {
-                self.doubt(*member, Doubt::AllConnectionsLost);
-            }
+        let mut others = members.iter().filter(|m| **m != cx.local());
+        if members.len() <= 2 || !others.all(|m| is_suspected(m) || is_disconnected(m)) {
+            return;
+        }
+        let suspects: Vec<Uuid> = members.iter().copied().filter(is_suspected).collect();
+        if (1..members.len() - 1).contains(&suspects.len()) {
+            cx.mark(Mark::TransportShowsIsolation);
+        }
+        for member in suspects {
+            self.doubt(member, Doubt::AllConnectionsLost);
         }
     }
 

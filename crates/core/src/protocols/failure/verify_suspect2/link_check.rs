@@ -80,6 +80,11 @@ impl LinkCheck {
     pub(super) fn needs_padded_probe(&self) -> bool {
         self.connection != Connection::Intact
     }
+
+    /// Returns whether the transport's connection has broken, and no new one has carried a response.
+    pub(super) fn is_broken(&self) -> bool {
+        self.connection == Connection::Broken
+    }
 }
 
 /// Returns the member that installs a view without `member`: the coordinator, or its successor.

@@ -464,6 +464,7 @@ impl Protocol for VerifySuspect2 {
             }
             (Dir::Up, Event::Failure(FailureEvent::ConnectionLost(m))) => {
                 self.on_connection_lost(*m, cx);
+                self.doubt_if_isolated(cx);
                 return Flow::Stop;
             }
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
