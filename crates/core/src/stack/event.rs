@@ -459,6 +459,8 @@ pub enum StateEvent {
         author: Uuid,
         /// The author's own sequence number.
         seqno: i64,
+        /// The stream and sequence number of the second copy, if it has them.
+        position: Option<(Uuid, i64)>,
     },
     /// Down, from the admission layer to state transfer: requests the application state of another
     /// member.

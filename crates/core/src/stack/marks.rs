@@ -210,6 +210,8 @@ pub enum Mark {
     // State transfer
     /// A snapshot is postponed while multicasts are held for a view.
     SnapshotAwaitsView,
+    /// A member discards the second copy of an ordered message that its fetched state lacks.
+    DiscardedCopyBecomesGap,
     /// A snapshot does not wait for an incomplete message that the requester can reassemble.
     SnapshotDividesMessage,
     /// A snapshot is postponed for messages that an out-of-band message has overtaken.

@@ -475,7 +475,8 @@ impl Sequencer {
         let loopback_disabled =
             sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
         let partial = is_non_final_fragment(&m);
-        if !self.accept(sender, seqno, flush_ack, partial, cx) {
+        let position = ordered.map(|ordered| (src, ordered.sequencer_seqno));
+        if !self.accept(sender, seqno, position, flush_ack, partial, cx) {
             if let Some(ordered) = ordered {
                 self.record_if_ordered_in_skipped_view(sender, ordered, partial, cx);
                 // Report the seqno as skipped only if the message is never delivered here: it
@@ -524,11 +525,13 @@ impl Sequencer {
         }
     }
 
-    /// Records a message of the ordered stream, and returns whether to deliver it.
+    /// Records a message of the ordered stream, and returns whether to deliver it. `seqno` is that of its
+    /// author `sender`, and `position` has the sequencer and its seqno.
     pub(super) fn accept(
         &mut self,
         sender: Uuid,
         seqno: i64,
+        position: Option<(Uuid, i64)>,
         flush_ack: bool,
         partial: bool,
         cx: &mut Cx<'_>,
@@ -558,7 +561,7 @@ impl Sequencer {
                 cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
             }
             if !own && !partial && capabilities::is_rgroups(sender) {
-                cx.raise(Dir::Up, StateEvent::OrderedAgain { author: sender, seqno });
+                cx.raise(Dir::Up, StateEvent::OrderedAgain { author: sender, seqno, position });
             }
             return false;
         }

@@ -91,7 +91,8 @@ impl Sequencer {
                 (run.account.receipt(&payload), (payload.len() - inner.len()) as u32);
             let loopback_disabled =
                 sender == cx.local() && self.own_messages.is_loopback_disabled(seqno);
-            let deliverable = self.accept(sender, seqno, false, false, cx);
+            let position = Some((run.src, first.wrapping_add(i)));
+            let deliverable = self.accept(sender, seqno, position, false, false, cx);
             let continues = |r: &MessageRun| {
                 (r.src, r.account.wrapping) == (sender, wrapping)
                     && r.sender_seqno_range().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)

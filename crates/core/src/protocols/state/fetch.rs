@@ -504,11 +504,22 @@ impl StateTransfer {
     /// Handles a message that the sequencer ordered a second time, and that SEQUENCER dropped here
     /// as a duplicate. If a fetched state that lacks the message has replaced the application's
     /// state since the first delivery, the message is reported as missing: the provider delivers it
-    /// now and this member does not, so the two diverge.
-    pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
+    /// now and this member does not, so the two diverge. It is also recorded as a gap, because a
+    /// state that this member provides would otherwise claim to contain it.
+    pub(super) fn ordered_again(
+        &mut self,
+        author: Uuid,
+        seqno: i64,
+        position: Option<(Uuid, i64)>,
+        cx: &mut Cx<'_>,
+    ) {
         if let Fetch::Fetching(fetching) = &mut self.fetch {
-            fetching.held.push(Item::OrderedAgain(author, seqno));
+            fetching.held.push(Item::OrderedAgain { author, seqno, position });
         } else if self.state_filter.has_state && !self.state_filter.applied.has(author, seqno) {
+            if let Some((sequencer, n)) = position {
+                cx.mark(Mark::DiscardedCopyBecomesGap);
+                self.state_filter.skip(sequencer, n - 1, n);
+            }
             report_missing(author, 1, cx);
         }
     }
@@ -535,7 +546,9 @@ impl StateTransfer {
                 }
                 Item::View(view) => cx.raise(Dir::Up, MembershipEvent::View(view)),
                 Item::MissedFragments(author, last) => self.missed_fragments(author, last, cx),
-                Item::OrderedAgain(author, seqno) => self.ordered_again(author, seqno, cx),
+                Item::OrderedAgain { author, seqno, position } => {
+                    self.ordered_again(author, seqno, position, cx)
+                }
             }
         }
     }

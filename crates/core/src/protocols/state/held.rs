@@ -20,9 +20,12 @@ const MIN_COST: u64 = 128;
 pub(super) enum Item {
     Messages(Batch),
     View(ViewChange),
-    /// The original sender and its seqno of a message that the sequencer ordered a second time. See
-    /// [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
-    OrderedAgain(Uuid, i64),
+    /// See [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
+    OrderedAgain {
+        author: Uuid,
+        seqno: i64,
+        position: Option<(Uuid, i64)>,
+    },
     /// See [`StateEvent::MissedFragments`](crate::StateEvent::MissedFragments).
     MissedFragments(Uuid, (Uuid, i64)),
 }
@@ -89,7 +92,7 @@ impl FetchBuffer {
             .rposition(|i| matches!(i, Item::View(v) if matches!(v.peer(peer), Joined | Reunited)));
         let batches = self.items.iter().take(arrival.unwrap_or(0)).filter_map(|item| match item {
             Item::Messages(batch) => Some(batch.messages()),
-            Item::View(_) | Item::OrderedAgain(..) | Item::MissedFragments(..) => None,
+            Item::View(_) | Item::OrderedAgain { .. } | Item::MissedFragments(..) => None,
         });
         batches
             .flatten()

@@ -236,8 +236,8 @@ impl Protocol for StateTransfer {
             (Dir::Up, Event::State(StateEvent::MissedFragments { author, last })) => {
                 self.missed_fragments(*author, *last, cx)
             }
-            (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno })) => {
-                self.ordered_again(*author, *seqno, cx)
+            (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno, position })) => {
+                self.ordered_again(*author, *seqno, *position, cx)
             }
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.state_filter.contents.enter(view);
