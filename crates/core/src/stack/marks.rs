@@ -85,6 +85,8 @@ pub enum Mark {
     ReunitedSequencerReported,
 
     // Reliable delivery and tail repair
+    /// A member gives up on the unicasts of an excluded member, and remembers an out-of-band one beyond them.
+    DormantConnectionKeepsDeliveries,
     /// A NAKACK4 receiver skips multicasts that their sender has purged.
     PurgedMulticastsSkipped,
     /// A subgroup's stability result is ignored while a merged view is pending.

@@ -381,7 +381,10 @@ impl Protocol for ReliableUnicast {
         out("num_receive_connections", self.receives.len() as u64);
         out("num_unacked_messages", self.sends.values().map(|s| s.window.messages()).sum());
         out("unacked_bytes", self.sends.values().map(|s| s.window.bytes()).sum());
-        out("missing_messages", self.receives.values().map(|r| r.window.gaps.count()).sum());
+        out(
+            "missing_messages",
+            self.receives.values().map(ReceiveConnection::missing_messages).sum(),
+        );
         out("undelivered_bytes", self.receives.values().map(|r| r.window.bytes()).sum());
         if let Some(backpressure) = &self.backpressure {
             backpressure.inspect(out);
@@ -411,8 +414,7 @@ impl Protocol for ReliableUnicast {
             );
         }
         for connection in self.receives.values() {
-            connection.window.check_invariants(check);
-            connection.ack_tracker.check_invariants(check);
+            connection.check_invariants(check);
         }
         if check.is_at_rest() {
             let group = check.group();

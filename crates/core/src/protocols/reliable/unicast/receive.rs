@@ -37,9 +37,42 @@ pub(super) struct ReceiveConnection {
     unacknowledged_bytes: u64,
     /// When the last message or probe arrived.
     used_at: Time,
+    /// Whether the gaps are not requested until the peer uses the connection again.
+    is_dormant: bool,
 }
 
 impl ReceiveConnection {
+    /// Records that a message or probe has arrived.
+    fn on_traffic(&mut self, now: Time) {
+        self.used_at = now;
+        self.state = ConnectionState::Open;
+        self.is_dormant = false;
+    }
+
+    /// Discards the undelivered messages, but remembers the delivered ones. The peer may not have
+    /// excluded this member, and then retransmits all unacknowledged messages after a merge.
+    fn become_dormant(&mut self, now: Time) {
+        let empty = Window::new(self.window.delivered(), WINDOW_LIMITS);
+        let old = core::mem::replace(&mut self.window, empty);
+        self.window.inherit_deliveries(old, now);
+        self.sync_arrivals = SyncArrivalTracker::default();
+        self.is_dormant = true;
+    }
+
+    pub(super) fn check_invariants(&self, check: &mut crate::Checker<'_>) {
+        if self.is_dormant {
+            check.empty(self.window.messages() as usize, "messages of a dormant connection");
+        } else {
+            self.window.check_invariants(check);
+        }
+        self.ack_tracker.check_invariants(check);
+    }
+
+    /// Returns the number of messages that are being requested.
+    pub(super) fn missing_messages(&self) -> u64 {
+        if self.is_dormant { 0 } else { self.window.gaps.count() }
+    }
+
     /// Returns whether an acknowledgement is pending. With `bounded` windows (UNICAST4), messages
     /// are acknowledged on consumption, so their arrival alone does not make one pending.
     fn has_pending_ack(&self, upto: i64, bounded: bool) -> bool {
@@ -65,6 +98,7 @@ const ACK_BYTES: u64 = 32_000;
 const PER_MESSAGE: u64 = 128;
 /// Maximum bytes per peer that await in-order delivery.
 const MAX_HELD_BYTES: u64 = 64_000_000;
+const WINDOW_LIMITS: Limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, ..Limits::NO_RETENTION };
 /// Number of connections at which new connections from non-members are refused.
 const MAX_CONNECTIONS: usize = 8192;
 /// For this long after the current connection was last used, a message with an older connection id
@@ -217,8 +251,7 @@ impl ReliableUnicast {
     /// batch.
     fn accept(&mut self, peer: Uuid, seqno: i64, m: &mut Message, cx: &mut Cx<'_>) -> bool {
         let Some(conn) = self.receives.get_mut(&peer) else { return false };
-        conn.used_at = cx.now;
-        conn.state = ConnectionState::Open;
+        conn.on_traffic(cx.now);
         let bytes = m.length() as u64;
         let sync_headers = syncs::sync_headers(m);
         let acceptance = conn.window.accept(seqno, m, cx.now, &mut self.arena);
@@ -263,12 +296,11 @@ impl ReliableUnicast {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
             return false;
         }
-        let limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, ..Limits::NO_RETENTION };
         let ack_tracker = self.new_ack_tracker(seqno.wrapping_sub(1));
         let conn = ReceiveConnection {
             ack_tracker,
             ack_advanced_at: cx.now,
-            window: Window::new(seqno.wrapping_sub(1), limits),
+            window: Window::new(seqno.wrapping_sub(1), WINDOW_LIMITS),
             conn_id,
             used_at: cx.now,
             ..ReceiveConnection::default()
@@ -338,8 +370,7 @@ impl ReliableUnicast {
         let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == conn_id) else {
             return self.request_first(peer, cx);
         };
-        conn.used_at = cx.now;
-        conn.state = ConnectionState::Open;
+        conn.on_traffic(cx.now);
         conn.window.note_highest(highest, cx.now);
         self.schedule.watch(&conn.window.gaps, cx);
         self.acknowledge(peer, cx);
@@ -358,8 +389,7 @@ impl ReliableUnicast {
             return RunFlow::Split;
         }
         conn.window.store_run(id, first, run, &mut self.arena);
-        conn.used_at = cx.now;
-        conn.state = ConnectionState::Open;
+        conn.on_traffic(cx.now);
         conn.unacknowledged = conn.unacknowledged.saturating_add(run.len() as u32);
         conn.unacknowledged_bytes += run.cost(0);
         self.counters.received += run.len() as u64;
@@ -453,15 +483,21 @@ impl ReliableUnicast {
     }
 
     /// Sends the retransmission requests that are due, either early ones or those of the periodic
-    /// round. Drops connections with gaps whose peer is an unresponsive non-member, because it has
-    /// left or crashed.
+    /// round. Gives up on the gaps of an unresponsive non-member, because it has probably left or
+    /// crashed.
     pub(super) fn request_missing(&mut self, cx: &mut Cx<'_>, is_early: bool) {
         let (now, timeout) = (cx.now, self.settings.max_retransmit_time);
-        self.receives.retain(|peer, conn| {
-            let silent = now.since(conn.used_at) >= timeout || conn.state.is_grace_expired(now);
-            cx.is_member(*peer) || conn.window.gaps.is_empty() || !silent
-        });
         for (peer, conn) in &mut self.receives {
+            let is_silent = now.since(conn.used_at) >= timeout || conn.state.is_grace_expired(now);
+            if is_silent && conn.missing_messages() > 0 && !cx.is_member(*peer) {
+                cx.mark_if(Mark::DormantConnectionKeepsDeliveries, || {
+                    conn.window.has_out_of_order_delivery()
+                });
+                conn.become_dormant(now);
+            }
+            if conn.is_dormant {
+                continue;
+            }
             let lists = self.schedule.due(&mut conn.window.gaps, is_early, cx.now);
             let window = (WindowKind::UnicastReceive, conn.window.delivered());
             for list in lists {
@@ -469,7 +505,7 @@ impl ReliableUnicast {
                 self.requests.request(*peer, *peer, header, list, window, cx);
             }
         }
-        for conn in self.receives.values() {
+        for conn in self.receives.values().filter(|conn| !conn.is_dormant) {
             self.schedule.watch(&conn.window.gaps, cx);
         }
     }
@@ -481,8 +517,10 @@ impl ReliableUnicast {
         // Keep connections with unconsumed messages. Those messages are delivered but not
         // acknowledged, so the sender would retransmit them on a reopened connection, and they
         // would be delivered twice.
+        // So would those whose acknowledgement was lost, for as long as the sender may retransmit them.
         self.receives.retain(|_, c| {
             c.ack_tracker.unconsumed() > 0
+                || now.since(c.used_at) < self.settings.max_retransmit_time
                 || !self.settings.is_expired(c.state, c.used_at, idle, now)
         });
     }

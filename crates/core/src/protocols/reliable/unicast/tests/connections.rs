@@ -247,3 +247,45 @@ fn stop_acknowledges_received_messages() {
     exchange(&mut g, |_, _, _| false);
     assert_eq!(gauge(&g[0], "num_unacked_messages"), 0);
 }
+
+/// The acknowledgement of the first message is lost, and the second message is missing.
+#[test]
+fn sender_that_returns_after_a_one_sided_exclusion_causes_no_duplicate() {
+    let mut b = group(&[1, 2]).remove(1);
+    let oob = || text(2, "oob").with_flags(Flags::OOB);
+    b.arrive(1, data(text(2, "1"), 1, 0, true));
+    b.arrive(1, data(text(2, "3"), 3, 0, false));
+    b.arrive(1, data(oob(), 4, 0, false));
+    assert_eq!(delivered_texts(&mut b), ["1", "oob"]);
+
+    b.install(view(2, &[2]));
+    b.run(Duration::from_secs(10));
+    assert_eq!(gauge(&b, "undelivered_bytes"), 0);
+    b.sent();
+    b.run(Duration::from_secs(10));
+    assert!(b.sent().is_empty(), "nothing is requested from a former member");
+
+    b.install(view(3, &[1, 2]));
+    for seqno in 1..=3 {
+        b.arrive(1, data(text(2, &seqno.to_string()), seqno, 0, seqno == 1));
+    }
+    b.arrive(1, data(oob(), 4, 0, false));
+    assert_eq!(delivered_texts(&mut b), ["2", "3"]);
+}
+
+/// The expiry is that of UNICAST4.
+#[test]
+fn connection_does_not_expire_while_its_sender_may_retransmit() {
+    let config =
+        Unicast3Config { conn_expiry_timeout: Duration::from_secs(10), ..Default::default() };
+    let mut b =
+        TestStack::new(2, [Box::new(ReliableUnicast::new(config)) as Box<dyn Protocol>].into());
+    b.install(view(1, &[1, 2]));
+    for outage in [0, 50] {
+        b.run(Duration::from_secs(outage));
+        b.arrive(1, data(text(2, "once"), 1, 0, true));
+    }
+    assert_eq!(delivered_texts(&mut b), ["once"]);
+    b.run(Duration::from_secs(70));
+    assert_eq!(gauge(&b, "num_receive_connections"), 0);
+}
