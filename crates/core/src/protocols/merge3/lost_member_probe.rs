@@ -50,8 +50,10 @@ impl LostMemberProbe {
         self.lost.retain(|lost| !view.contains(lost.member));
         // The oldest members are added last, so that the likely coordinator is not evicted.
         for member in previous.map(|p| p.without(view)).unwrap_or_default().into_iter().rev() {
-            if !self.leaving.contains(&member) {
-                self.add(member, group.addresses.physical(member), now, LOST_DURATION);
+            let address = group.addresses.physical(member);
+            // A member at the local address was this one's predecessor, and cannot return.
+            if !self.leaving.contains(&member) && address != Some(group.physical) {
+                self.add(member, address, now, LOST_DURATION);
             }
         }
         self.leaving.retain(|m| view.contains(*m));
@@ -135,6 +137,17 @@ mod tests {
         let mut r = LostMemberProbe::default();
         r.leaves(id(2));
         change_view(&mut r, &[1, 2], &[1]);
+        assert_eq!(r.next_due(), None);
+    }
+
+    #[test]
+    fn predecessor_at_the_local_address_is_not_probed() {
+        let mut r = LostMemberProbe::default();
+        let at = SocketAddr::from(([127, 0, 0, 1], 7800));
+        let mut group = Group::new(id(1), "A".into(), at);
+        group.apply(crate::GroupChange::Learn { member: id(2), name: None, physical: Some(at) });
+        assert_eq!(group.addresses.physical(id(2)), Some(at));
+        r.view(Some(&view(1, &[2, 1])), &view(2, &[1]), &group, Time::ZERO);
         assert_eq!(r.next_due(), None);
     }
 
