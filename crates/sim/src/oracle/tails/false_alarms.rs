@@ -161,7 +161,7 @@ fn original_senders(
     original_senders.iter().filter_map(|m| run.h.incarnation_of(*m)).collect()
 }
 
-fn deliveries_differ(
+pub(super) fn deliveries_differ(
     run: &Run<'_>,
     p: &Transition,
     incomplete: &FlushIncompleteEvent,

@@ -5,14 +5,16 @@
 //! have, and repair the differences from the copies that they keep. Members that use NAKACK4 keep
 //! no copies, so they must raise the event for every removal.
 //!
-//! Two independent checks read the members' transitions between views:
+//! Three independent checks read the members' transitions between views:
 //!
 //! - `agreement` is the safety check: a tail was delivered by all survivors, or the application
 //!   was notified.
 //! - `false_alarms` checks that each notification had a cause. It accepts the situations that
 //!   `failed_repair` lists, none of which can excuse an unreported loss.
+//! - `differences` checks that each reported difference had one of those causes.
 
 mod agreement;
+mod differences;
 mod failed_repair;
 mod false_alarms;
 mod run;
@@ -27,7 +29,7 @@ use super::{Conditions, Violation};
 use crate::history::History;
 use run::Run;
 
-/// Runs both checks, for a stack without total order.
+/// Runs the checks of safety and of false alarms, for a stack without total order.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let run = Run::of(h, false);
@@ -40,9 +42,10 @@ pub(crate) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// Checks that members without tail repair raised `FlushIncomplete`, and that no member raised it
-/// without cause. In `h`, each view must be at the history index at which the stack installed it,
+/// or differed without cause. In `h`, each view must be at the history index at which the stack installed it,
 /// not where the application saw it.
 pub(crate) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     let run = Run::of(h, c.ordered);
-    [agreement::check_unrepaired(&run), false_alarms::check(&run)].concat()
+    [agreement::check_unrepaired(&run), false_alarms::check(&run), differences::check(&run)]
+        .concat()
 }

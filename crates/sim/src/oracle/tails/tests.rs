@@ -82,6 +82,30 @@ fn wait_for_view(h: &mut History, since: Time) {
     push_at(h, since, Some(B), EventKind::Trace(frozen));
 }
 
+/// Only B delivers A's last message, and raises `FlushIncomplete` after a timeout.
+fn reported_difference(is_survivor_paused: bool) -> Vec<Violation> {
+    let mut h = three_members_in_one_view();
+    let m = send(&mut h, A, None);
+    deliver(&mut h, B, m);
+    if is_survivor_paused {
+        push(&mut h, C, EventKind::Paused(true));
+    }
+    let since = now(&h);
+    wait_for_view(&mut h, since);
+    let incomplete = EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] });
+    push_at(&mut h, since + MIN_REPORT_WAIT, Some(B), incomplete);
+    for member in [B, C] {
+        install(&mut h, member, 9, B, &[B, C]);
+    }
+    differences::check(&Run::of(&h, false))
+}
+
+#[test]
+fn reported_difference_needs_a_fault_that_hinders_the_repair() {
+    assert!(reported_difference(true).is_empty());
+    assert_eq!(names(&reported_difference(false)), [Invariant::TailAgreement]);
+}
+
 #[test]
 fn fault_justifies_flush_incomplete_only_after_timeout() {
     assert_eq!(names(&after_a_departs(true, true, true)), [Invariant::TailAgreement]);
