@@ -12,7 +12,7 @@ use super::objects::is_object_op;
 use super::{Cluster, SimEvent, admission};
 use crate::connections::{Exit, Incarnation};
 use crate::history::{EventKind, MessageId, Phase};
-use crate::marks::{self, Mark};
+use crate::marks::{self, Mark, SimMark};
 use crate::network::Host;
 use crate::{addresses, panics};
 use bytes::Bytes;
@@ -159,9 +159,8 @@ impl Cluster {
         let seqnos_not_found = super::sampling::seqnos_not_found(process.node.stack());
         let timer = process.node.poll_deadline().is_some();
         let connections = self.streams.open_at(incarnation);
-        if ending != ProcessEnd::Failed {
-            self.record(Some(incarnation), EventKind::Handles { connections, timer });
-        }
+        self.record(Some(incarnation), EventKind::Handles { connections, timer });
+        SimMark::FailedJoinerIsCheckedForLeaks.reach_if(ending == ProcessEnd::Failed);
         self.record(Some(incarnation), EventKind::SeqnosNotFound(seqnos_not_found));
         self.record(Some(incarnation), EventKind::SendsPending(unresolved));
         let confirmed = ending == ProcessEnd::Left { confirmed: true };

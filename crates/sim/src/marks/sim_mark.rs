@@ -65,6 +65,8 @@ pub enum SimMark {
     TailDiffersInMapChange,
     /// A missed RPC justifies a `FlushIncomplete`.
     TailDiffersInRpc,
+    /// A process whose join has failed is checked for open connections and timers.
+    FailedJoinerIsCheckedForLeaks,
     /// A joiner was admitted and removed before it installed a view.
     JoinerRemovedBeforeFirstView,
     /// `FlushIncomplete` is raised while state transfer holds the previous view.

@@ -50,11 +50,6 @@ fn seqno_gaps(h: &History) -> Vec<Violation> {
                 found.push(member_violation(h, Invariant::CleanRefusal, incarnation, &text));
                 continue;
             }
-            // A member that rejoins restarts its seqnos.
-            EventKind::Rejoining(_) => {
-                last.retain(|(process, _), _| *process != incarnation);
-                continue;
-            }
             _ => continue,
         };
         let before = last.insert((incarnation, to), seqno).unwrap_or(0);
@@ -383,6 +378,15 @@ mod tests {
         assert!(found(&h).is_empty());
         send_seqnos(&mut h, [4]);
         assert_eq!(found(&h), [Invariant::CleanRefusal]);
+    }
+
+    #[test]
+    fn removed_member_continues_its_seqnos() {
+        let mut h = three_members_in_one_view();
+        send_seqnos(&mut h, [1, 2]);
+        push(&mut h, A, EventKind::Rejoining("removed".into()));
+        send_seqnos(&mut h, [3]);
+        assert!(found(&h).is_empty());
     }
 
     #[test]
