@@ -56,9 +56,9 @@ fn with_slow_ports(transport: &'static str, rate: &str) -> Testbed {
     world
 }
 
-/// Waits until the sender has put 1 MB on the wire.
-fn await_first_megabyte(world: &Testbed) {
-    let started = eventually(GROUP_FORMATION_TIMEOUT, || world.bytes_sent(SENDER) > 1_000_000);
+/// Waits until the sender has put `bytes` on the wire.
+fn await_bytes_sent(world: &Testbed, bytes: u64) {
+    let started = eventually(GROUP_FORMATION_TIMEOUT, || world.bytes_sent(SENDER) > bytes);
     assert!(started, "the transfer did not start");
 }
 
@@ -104,7 +104,7 @@ fn sender_warns_about_a_path_that_drops_large_packets() {
 fn transfer_survives_a_path_mtu_decrease() {
     let world = with_slow_ports("udp", "20mbit");
     let transfer = Transfer::start(&world, 80, 100_000, &[]);
-    await_first_megabyte(&world);
+    await_bytes_sent(&world, 1_000_000);
     drop_large_packets(&world);
     let log = transfer.finish(2 * TIMEOUT);
     assert!(log.contains("RG0211"), "no path MTU warning: {log}");
@@ -116,7 +116,8 @@ fn one_way_failure_between_two_members_does_not_stall_the_third() {
     for transport in ["udp", "tcp"] {
         let world = with_slow_ports(transport, "20mbit");
         let mut transfer = Transfer::start(&world, 10_000, 1_000, &SETTINGS);
-        await_first_megabyte(&world);
+        // If the link failed before C's first acknowledgement, B would take C for a newcomer and have it removed.
+        await_bytes_sent(&world, 3_000_000);
         world.drop_incoming(2, "ip saddr 10.77.0.3");
         let healthy = transfer.receivers.remove(0).wait(2 * TIMEOUT);
         assert_eq!(healthy.object("summary")["messages"], transfer.count, "{transport}");
