@@ -81,7 +81,8 @@ impl LinkCheck {
         self.connection != Connection::Intact
     }
 
-    /// Returns whether the transport's connection has broken, and no new one has carried a response.
+    /// Returns whether the transport's connection has broken, and no new one has carried a response during
+    /// this check.
     pub(super) fn is_broken(&self) -> bool {
         self.connection == Connection::Broken
     }

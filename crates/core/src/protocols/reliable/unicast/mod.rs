@@ -32,6 +32,7 @@ use crate::{
     Interests, Mark, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec,
     Time, TimerKey, Traffic, Uuid, VecMap, View, wire,
 };
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use capacity::Backpressure;
@@ -56,6 +57,8 @@ pub struct ReliableUnicast {
     abandoned: VecMap<Uuid, i16>,
     /// The incoming connections, by peer.
     receives: VecMap<Uuid, ReceiveConnection>,
+    /// The incoming connections that have expired most recently, oldest first. They hold no messages.
+    expired: VecDeque<(Uuid, ReceiveConnection)>,
     /// Messages that arrived before the first message of their connection.
     early_messages: EarlyMessages,
     view: Option<Arc<View>>,

@@ -101,6 +101,8 @@ const MAX_HELD_BYTES: u64 = 64_000_000;
 const WINDOW_LIMITS: Limits = Limits { max_buffered_bytes: MAX_HELD_BYTES, ..Limits::NO_RETENTION };
 /// Number of connections at which new connections from non-members are refused.
 const MAX_CONNECTIONS: usize = 8192;
+/// Number of expired connections that are remembered.
+const MAX_EXPIRED: usize = 64;
 /// For this long after the current connection was last used, a message with an older connection id
 /// is a late duplicate. After that, the peer is assumed to have reset or wrapped its ids.
 const LATE_DUPLICATE_WINDOW: Duration = Duration::from_secs(10);
@@ -150,6 +152,9 @@ impl ReliableUnicast {
         let (peer, id) = (batch.src, self.settings.id);
         let mut oob_first = Batch::new(peer, false, true);
         let mut data = false;
+        if !self.expired.is_empty() && !self.receives.contains_key(&peer) {
+            self.restore_expired(peer, cx);
+        }
         let mut hold = self.hold_capacity(peer, cx);
         batch.retain(|m| match header(m, id) {
             None => match m.headers.extension_of(ProtId::UNICAST3) {
@@ -510,19 +515,35 @@ impl ReliableUnicast {
         }
     }
 
-    /// Removes expired connections. The idle timeout is twice the sender's, so that the sender
+    /// Sets expired connections aside. The idle timeout is twice the sender's, so that the sender
     /// closes first.
     pub(super) fn reap_receives(&mut self, now: Time) {
         let idle = self.settings.conn_expiry_timeout * 2;
-        // Keep connections with unconsumed messages. Those messages are delivered but not
-        // acknowledged, so the sender would retransmit them on a reopened connection, and they
-        // would be delivered twice.
-        // So would those whose acknowledgement was lost, for as long as the sender may retransmit them.
-        self.receives.retain(|_, c| {
-            c.ack_tracker.unconsumed() > 0
-                || now.since(c.used_at) < self.settings.max_retransmit_time
-                || !self.settings.is_expired(c.state, c.used_at, idle, now)
-        });
+        // Connections with unconsumed messages stay, because those must still be acknowledged.
+        let has_expired = |c: &ReceiveConnection| {
+            c.ack_tracker.unconsumed() == 0
+                && self.settings.is_expired(c.state, c.used_at, idle, now)
+        };
+        let expired = self.receives.iter().filter(|(_, c)| has_expired(c));
+        for peer in expired.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+            let Some(mut conn) = self.receives.remove(&peer) else { continue };
+            conn.become_dormant(now);
+            if self.expired.len() == MAX_EXPIRED {
+                self.expired.pop_front();
+            }
+            self.expired.push_back((peer, conn));
+        }
+    }
+
+    /// Restores the expired connection of `peer`, if there is one. The peer may have been paused, and
+    /// then retransmits the delivered messages whose acknowledgement it has missed.
+    #[cold]
+    fn restore_expired(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let index = self.expired.iter().position(|(of, _)| *of == peer);
+        if let Some((_, conn)) = index.and_then(|index| self.expired.remove(index)) {
+            self.receives.insert(peer, conn);
+            self.reap_later(cx);
+        }
     }
 }
 

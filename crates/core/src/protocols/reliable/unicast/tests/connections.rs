@@ -273,19 +273,22 @@ fn sender_that_returns_after_a_one_sided_exclusion_causes_no_duplicate() {
     assert_eq!(delivered_texts(&mut b), ["2", "3"]);
 }
 
-/// The expiry is that of UNICAST4.
+/// The sender misses the acknowledgement, and is paused for longer than the connection lasts.
 #[test]
-fn connection_does_not_expire_while_its_sender_may_retransmit() {
-    let config =
-        Unicast3Config { conn_expiry_timeout: Duration::from_secs(10), ..Default::default() };
-    let mut b =
-        TestStack::new(2, [Box::new(ReliableUnicast::new(config)) as Box<dyn Protocol>].into());
-    b.install(view(1, &[1, 2]));
-    for outage in [0, 50] {
-        b.run(Duration::from_secs(outage));
-        b.arrive(1, data(text(2, "once"), 1, 0, true));
+fn expired_connection_still_prevents_duplicates() {
+    for is_excluded in [false, true] {
+        let mut b = group(&[1, 2]).remove(1);
+        b.arrive(1, data(text(2, "1"), 1, 0, true));
+        if is_excluded {
+            b.install(view(2, &[2]));
+        }
+        b.run(Duration::from_secs(600));
+        assert_eq!(gauge(&b, "num_receive_connections"), 0);
+        assert_eq!(b.stack.poll_deadline(), None);
+
+        b.install(view(3, &[1, 2]));
+        b.arrive(1, data(text(2, "1"), 1, 0, true));
+        b.arrive(1, data(text(2, "2"), 2, 0, false));
+        assert_eq!(delivered_texts(&mut b), ["1", "2"]);
     }
-    assert_eq!(delivered_texts(&mut b), ["once"]);
-    b.run(Duration::from_secs(70));
-    assert_eq!(gauge(&b, "num_receive_connections"), 0);
 }
