@@ -31,7 +31,7 @@ pub struct LinkConfig {
     /// Default 1 s.
     pub handshake_timeout: Duration,
     /// The timeout for establishing a connection (JGroups `sock_conn_timeout`). An attempt that
-    /// follows a failed one gets at least 1 s. Default 2 s.
+    /// follows a failed one gets 400 ms to 1 s more. Default 2 s.
     pub connect_timeout: Duration,
     /// The idle time after which a transport connection is closed gracefully (JGroups
     /// `conn_expire_time`). Zero, the default, disables it. It does not apply to FD_SOCK2, whose
@@ -83,9 +83,6 @@ impl LinkConfig {
     pub(super) const STANDBY_PROMOTION_DELAY: Duration = Duration::from_millis(500);
     /// The time to wait for the peer's connection after it has rejected the outgoing one.
     pub(super) const PEER_CONNECT_WAIT: Duration = Duration::from_millis(250);
-    /// The minimum timeout of a connection attempt that follows a failed one. The configured timeout
-    /// may be less than the round trip, for example through a full queue.
-    pub(super) const MIN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
     /// The backoff after the first failed attempt. Further failures double it up to
     /// [`Self::SLOW_BACKOFF`].
     pub(super) const FIRST_BACKOFF: Duration = Duration::from_millis(100);

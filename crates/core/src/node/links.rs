@@ -210,7 +210,8 @@ impl Links {
         out.write(conn, self.handshake.clone(), TrafficClass::Urgent);
         let mut timeout = self.config.connect_timeout;
         if !backoff.is_zero() {
-            timeout = timeout.max(LinkConfig::MIN_RETRY_TIMEOUT);
+            // The round trip may exceed the timeout, so the attempt continues instead of the next backoff.
+            timeout += backoff.max(LinkConfig::SLOW_BACKOFF);
         }
         self.arm(conn, now + timeout);
         self.conns.insert(conn, peer);

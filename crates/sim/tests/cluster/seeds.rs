@@ -398,15 +398,13 @@ fn members_answer_any_discovery_protocol() {
 /// The round trips are longer than the default of `TCP.sock_conn_timeout`.
 #[test]
 fn joiner_connects_over_a_long_round_trip() {
-    for (round_trip_ms, expected_founders) in [(400, Some(1)), (600, Some(1)), (900, None)] {
+    for round_trip_ms in [400, 600, 690] {
         let (mut c, names) = cluster(1, with_seeds(2), 2);
         c.set_links(Link { delay: Duration::from_millis(round_trip_ms / 2), ..Link::lan() });
         c.form(&names[..1]);
         c.start(&names[1]);
         assert_group(&mut c, &names, 30);
-        if let Some(expected) = expected_founders {
-            assert_eq!(founders(&c), expected, "with a round trip of {round_trip_ms} ms");
-        }
+        assert_eq!(founders(&c), 1, "with a round trip of {round_trip_ms} ms");
     }
 }
 

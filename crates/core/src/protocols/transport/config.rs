@@ -194,7 +194,7 @@ attributes! {
         /// 5.3.8 on. All members need the same minor version. Default 5.5.6. Not in JGroups.
         wire_version: Version = Version::CURRENT,
         /// The timeout for establishing a connection, in milliseconds. An attempt that follows a
-        /// failed one gets at least 1 s. Default 300 ms, as in JGroups' tcp.xml.
+        /// failed one gets 400 ms to 1 s more. Default 300 ms, as in JGroups' tcp.xml.
         sock_conn_timeout: Duration = Duration::from_millis(300),
         /// The timeout for a connecting peer to send its address, in milliseconds. Default 1 s.
         peer_addr_read_timeout: Duration = Duration::from_secs(1),
