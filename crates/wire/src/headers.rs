@@ -41,7 +41,7 @@ impl Headers {
     }
 
     /// Adds a header unless [`put`](Self::put) would replace one.
-    #[inline]
+    #[inline(always)] // Saves a copy of the header.
     pub fn put_if_absent(&mut self, id: ProtId, header: Header) {
         if self.position_of(id, &header).is_none() {
             self.list.push((id, header));

@@ -211,6 +211,7 @@ impl Message {
 }
 
 /// Clones an address inherited from the container and charges the copy to the reader's budget.
+#[inline(always)] // Saves a copy of the address.
 fn inherit(address: Option<&Address>, r: &mut Reader) -> Decoded<Option<Address>> {
     if let Some(address) = address {
         r.charge(address.clone_cost(), "address")?;

@@ -194,33 +194,45 @@ impl RunStart {
 
     /// Appends a packet with one message per payload.
     pub fn encode(&self, context: Context, payloads: &[Bytes], w: &mut impl Writer) {
-        let is_single = payloads.len() == 1;
-        debug_assert!(is_single || self.fragment.is_none(), "a packet has only one fragment");
-        match is_single {
-            true => self.encode_single_start(context, w),
-            false => self.encode_list_start(context, payloads.len(), w),
-        }
         let seqno_prefix = seqno_prefix(self.prot, self.dest);
         let start = [0, 0, 0, 0, 0, 0, 2 + u8::from(self.wrapped)];
         let trailer = Trailer::new(self.dest, &self.cluster);
-        let mut seqno = self.first;
-        for payload in payloads {
-            if !is_single {
-                w.put(&start);
-            } else if let Some(fragment) = self.fragment {
+        if let [payload] = payloads {
+            self.encode_single_start(context, w);
+            if let Some(fragment) = self.fragment {
                 w.put(&RunFragment::PREFIX);
                 fragment.header().encode(w);
             } else {
                 w.put(&start[LISTED.len()..]);
             }
-            self.encode_sequencer_header(payload, w);
-            w.put(&seqno_prefix);
-            w.clong(seqno);
-            w.put(&trailer.0);
-            w.i32(payload.len() as i32);
-            w.put_shared(payload);
+            return self.encode_message(self.first, payload, &seqno_prefix, &trailer, w);
+        }
+        debug_assert!(self.fragment.is_none(), "a packet has only one fragment");
+        self.encode_list_start(context, payloads.len(), w);
+        let mut seqno = self.first;
+        for payload in payloads {
+            w.put(&start);
+            self.encode_message(seqno, payload, &seqno_prefix, &trailer, w);
             seqno = seqno.wrapping_add(1);
         }
+    }
+
+    /// Writes the headers that all messages of the run have, and the payload.
+    #[inline(always)] // Keeps the lengths of the parts constant.
+    fn encode_message(
+        &self,
+        seqno: i64,
+        payload: &Bytes,
+        seqno_prefix: &[u8],
+        trailer: &Trailer,
+        w: &mut impl Writer,
+    ) {
+        self.encode_sequencer_header(payload, w);
+        w.put(seqno_prefix);
+        w.clong(seqno);
+        w.put(&trailer.0);
+        w.i32(payload.len() as i32);
+        w.put_shared(payload);
     }
 
     /// Decodes a packet that is a run. Returns `None` for any other packet, valid or not; decode
@@ -337,14 +349,12 @@ struct Trailer(SmallVec<[u8; 64]>);
 
 impl Trailer {
     fn new(dest: Option<RunDest>, cluster: &[u8]) -> Self {
-        let mut bytes = SmallVec::new();
-        if let Some(dest) = dest {
-            let [c0, c1] = dest.conn_id.to_be_bytes();
-            bytes.extend_from_slice(&[c0, c1, 0]);
-        }
         let cluster = &cluster[..cluster.len().min(i16::MAX as usize)];
         let ([p0, p1, m0, m1], [n0, n1]) = (TP_PREFIX, (cluster.len() as i16).to_be_bytes());
-        bytes.extend_from_slice(&[p0, p1, m0, m1, n0, n1]);
+        let mut bytes = match dest.map(|dest| dest.conn_id.to_be_bytes()) {
+            Some([c0, c1]) => SmallVec::from_slice(&[c0, c1, 0, p0, p1, m0, m1, n0, n1]),
+            None => SmallVec::from_slice(&[p0, p1, m0, m1, n0, n1]),
+        };
         bytes.extend_from_slice(cluster);
         bytes.push(0);
         Self(bytes)

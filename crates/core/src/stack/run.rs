@@ -239,7 +239,8 @@ impl Stack {
         if batch.is_empty() {
             return self.inner.spare_lists.recycle(batch.take_all());
         }
-        if batch.messages().iter().any(|m| m.is_tombstone) {
+        // Unlike `any`, this has no branch per message.
+        if batch.messages().iter().fold(false, |found, m| found | m.is_tombstone) {
             return self.enter_top(now, |cx| tombstone::deliver(&mut batch, cx));
         }
         self.inner.app.push_back(AppEvent::Deliver(MessageBatch::List(MessageList {
