@@ -204,6 +204,8 @@ pub enum Mark {
     TableBorrowed,
     /// A subscribe has returned that a borrowed table lacks.
     BorrowedTableOutdated,
+    /// A member that leaves withholds the frames that its close has listed as unsent.
+    AbandonedFramesWithheld,
     /// A close refuses a synchronous send that flow control has not admitted.
     QueuedSyncSendClosed,
     /// A refused `RSVP_NB` message is forgotten.

@@ -224,6 +224,10 @@ pub enum Query<'a> {
     /// Whether this multicast of this author was addressed to the local member, which has delivered
     /// neither it nor a later one (total order).
     LacksOrdered(Uuid, LastOrdered, &'a Reply<bool>),
+    /// The seqno of this member's last multicast, unless it has come back from the sequencer (total order).
+    LastAwaitingOrder(&'a Reply<i64>),
+    /// Whether the local member has delivered the multicast of this author with this seqno (total order).
+    HasOrdered(Uuid, i64, &'a Reply<bool>),
     /// Whether this non-member may have joined and left in views that the local member skips (GMS).
     /// Other members may then have delivered its ordered messages.
     InSkippedView(Uuid, &'a Reply<bool>),

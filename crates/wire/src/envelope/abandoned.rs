@@ -22,6 +22,11 @@ pub struct Abandoned {
     pub last_multicast: i64,
     /// The routes of its multicasts. They concern only the members that lack `last_multicast`.
     pub multicast_routes: Vec<RouteHash>,
+    /// The seqno that total order has given its last multicast, or 0 if all have come back from the sequencer.
+    pub last_ordered: i64,
+    /// The routes of the multicasts that have not come back. They concern only the members that lack
+    /// `last_ordered`.
+    pub ordered_routes: Vec<RouteHash>,
     /// The members that have not confirmed all messages of direct topics.
     pub receivers: Vec<UnconfirmedRoutes>,
 }
@@ -43,6 +48,6 @@ impl Abandoned {
     #[must_use]
     pub fn entries(&self) -> usize {
         let unconfirmed: usize = self.receivers.iter().map(|to| 1 + to.routes.len()).sum();
-        self.unsent.len() + self.multicast_routes.len() + unconfirmed
+        self.unsent.len() + self.multicast_routes.len() + self.ordered_routes.len() + unconfirmed
     }
 }

@@ -36,6 +36,8 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         unsent: vec![258],
         last_multicast: 9,
         multicast_routes: vec![5],
+        last_ordered: 4,
+        ordered_routes: vec![7],
         receivers: vec![UnconfirmedRoutes { member: MEMBER, session, routes: vec![(6, 300)] }],
     };
     vec![
@@ -114,7 +116,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (super::session::extension(FrameKind::Ping), "31 07 01 ac02 06"),
         (
             Extension::MessagesAbandoned(vec![abandoned]),
-            "32 01 M 01 8202 12 01 05 01 M 07 01 01 06 ac02",
+            "32 01 M 01 8202 12 01 05 08 01 07 01 M 07 01 01 06 ac02",
         ),
         (Extension::StillMember { member: MEMBER, view: 9 }, "33 M 09"),
     ]

@@ -2,7 +2,7 @@
 
 use super::Admission;
 use super::queues::is_queued;
-use crate::stack::queued::{Filter, Paths};
+use crate::stack::queued::{Filter, Path, Paths};
 use crate::wire::envelope::{ALL_PREFIXES, ALL_ROUTES, Abandoned, UnconfirmedRoutes};
 use crate::{Cx, Query};
 use alloc::collections::BTreeMap;
@@ -19,16 +19,29 @@ impl Admission {
         let local = cx.local();
         let topics = cx.ask_below(|reply| Query::AbandonedTopics(reply)).unwrap_or_default();
         let mut abandoned = Abandoned { member: local, ..topics };
-        let first_queued = self.first_queued_multicast(cx);
+        let first_unsent = self.first_queued_multicast(|filter| {
+            let unordered = Filter { paths: Paths::Except(Path::Ordered), ..filter };
+            is_queued(&self.waiting, &filter) || unordered.matches_below(cx)
+        });
+        let first_ordered = self.first_queued_multicast(|filter| {
+            Filter { paths: Paths::Only(Path::Ordered), ..filter }.matches_below(cx)
+        });
         // The transport may still hold multicasts that have a seqno.
         let may_hold_multicasts = self.unconfirmed_destinations.contains(&None)
             && !cx.ask_all_below(|reply| Query::Unsent(reply)).is_empty();
-        if abandoned.entries() == 0 && first_queued.is_none() && !may_hold_multicasts {
+        let has_queued_multicasts = first_unsent.is_some() || first_ordered.is_some();
+        if abandoned.entries() == 0 && !has_queued_multicasts && !may_hold_multicasts {
             return None;
         }
 
-        if let Some(serial) = first_queued {
+        if let Some(serial) = first_unsent {
             abandoned.unsent.extend(self.multicast_routes.used_since(serial));
+        }
+        // The sequencer may have ordered these already, or may still do so.
+        if let Some(serial) = first_ordered {
+            let last = cx.ask_below(|reply| Query::LastAwaitingOrder(reply));
+            abandoned.last_ordered = last.unwrap_or(i64::MAX);
+            abandoned.ordered_routes.extend(self.multicast_routes.used_since(serial));
         }
         let digest = cx.ask_below(|reply| Query::DigestOf(local, reply));
         let own = digest.and_then(|digest| digest.get(local));
@@ -41,11 +54,10 @@ impl Admission {
         Some(abandoned)
     }
 
-    /// Returns the lowest serial of a multicast that has no seqno.
-    fn first_queued_multicast(&self, cx: &Cx<'_>) -> Option<u64> {
+    /// Returns the lowest serial of a multicast in the queues that `has_match` searches.
+    fn first_queued_multicast(&self, has_match: impl Fn(Filter) -> bool) -> Option<u64> {
         let is_queued_before = |before| {
-            let filter = Filter { dest: None, before, paths: Paths::All, accepted_only: false };
-            is_queued(&self.waiting, &filter) || filter.matches_below(cx)
+            has_match(Filter { dest: None, before, paths: Paths::All, accepted_only: false })
         };
         if !is_queued_before(self.serial) {
             return None;
@@ -82,6 +94,9 @@ fn shorten(abandoned: &mut Abandoned) {
     let is_too_long = |abandoned: &Abandoned| abandoned.entries() > MAX_ABANDONED_ENTRIES;
     if is_too_long(abandoned) && !abandoned.multicast_routes.is_empty() {
         abandoned.multicast_routes = vec![ALL_ROUTES];
+    }
+    if is_too_long(abandoned) && !abandoned.ordered_routes.is_empty() {
+        abandoned.ordered_routes = vec![ALL_ROUTES];
     }
     abandoned.receivers.sort_by_key(|receiver| receiver.routes.len());
     for index in (0..abandoned.receivers.len()).rev() {

@@ -456,6 +456,7 @@ impl Protocol for Gms {
             }
             (Dir::Down, Event::Membership(MembershipEvent::MessagesAbandoned(abandoned))) => {
                 self.abandoned = Some((**abandoned).clone());
+                return Flow::Pass;
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 cx.raise(Dir::Down, MembershipEvent::Disconnect);

@@ -27,6 +27,12 @@ fn listed_as(route: RouteHash) -> RouteHash {
     if route == OPAQUE { ALL_ROUTES } else { route }
 }
 
+/// Returns whether this member has delivered all multicasts that the leaving one had passed to total order.
+fn has_all_ordered(abandoned: &Abandoned, cx: &Cx<'_>) -> bool {
+    let Abandoned { member, last_ordered, .. } = *abandoned;
+    cx.ask_below(|reply| Query::HasOrdered(member, last_ordered, reply)) == Some(true)
+}
+
 impl Routes {
     /// Answers [`Query::AbandonedTopics`].
     #[cold]
@@ -59,6 +65,15 @@ impl Routes {
         }
         abandoned
     }
+
+    /// Stops sending what [`Routes::abandoned_topics`] has listed as unsent. If those messages arrived during the
+    /// leave, their subscribers would get a gap although they lack nothing.
+    #[cold]
+    pub(super) fn give_up(&mut self) {
+        for (_, session) in self.sessions.iter_mut().filter(|(peer, _)| **peer != self.local) {
+            session.has_given_up = true;
+        }
+    }
 }
 
 impl Session {
@@ -72,6 +87,9 @@ impl Session {
         });
         if !has_all_multicasts {
             routes.extend(&abandoned.multicast_routes);
+        }
+        if !abandoned.ordered_routes.is_empty() && !has_all_ordered(abandoned, cx) {
+            routes.extend(&abandoned.ordered_routes);
         }
         if let Some(own) = abandoned.receivers.iter().find(|to| to.member == cx.local()) {
             // The frames of another session were counted differently.

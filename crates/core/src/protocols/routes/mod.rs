@@ -458,6 +458,7 @@ impl Protocol for Routes {
                 }
                 return Flow::Stop;
             }
+            (Dir::Down, Event::Membership(MembershipEvent::MessagesAbandoned(_))) => self.give_up(),
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.waiting.refuse_all(cx);
                 self.refuse_subscribes(cx);

@@ -18,7 +18,7 @@ use crate::wire::session::{
     write_hashes,
 };
 use crate::wire::{self, Body, Extension};
-use crate::{AckEvent, Cx, Dir, Time, Uuid};
+use crate::{AckEvent, Cx, Dir, Mark, Time, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -102,6 +102,8 @@ pub(super) struct Session {
     sent: u64,
     /// Whether the peer is yet to learn that it may lack messages from before this session.
     pub(super) has_lost_messages: bool,
+    /// Whether this member's close has [listed](super::abandoning) the unsent frames as lost. They are not sent.
+    pub(super) has_given_up: bool,
     pub(super) interest: PeerInterest,
     /// The members that were asked to [lend](super::borrowing) the table of the peer.
     pub(super) asked_lenders: BTreeSet<Uuid>,
@@ -168,6 +170,7 @@ impl Session {
             heard_at: now,
             sent: 0,
             has_lost_messages: false,
+            has_given_up: false,
             interest: PeerInterest::default(),
             asked_lenders: BTreeSet::new(),
             received_before_borrow: 0,
@@ -390,6 +393,11 @@ impl Session {
     /// Sends frames of the scheduler while the transport's queue is short. Returns the number of replies that
     /// have expired.
     fn release(&mut self, peer: Uuid, frame_len: usize, cx: &mut Cx<'_>) -> u64 {
+        if self.has_given_up {
+            cx.mark(Mark::AbandonedFramesWithheld);
+            cx.watch_unsent(peer, None);
+            return 0;
+        }
         let unsent = cx.unsent_to(peer);
         let room = self.queue_limit.room(unsent, cx.now);
         let before = self.in_flight;
@@ -531,7 +539,8 @@ impl Session {
         self.accounts.check_invariants(check);
         let in_flight = self.unconfirmed.iter().map(|frame| frame.cost).sum();
         check.total(self.in_flight, in_flight, "bytes in flight");
-        let may_send = !self.scheduler.is_empty() && self.in_flight < self.min_in_flight();
+        let has_frames = !self.scheduler.is_empty() && !self.has_given_up;
+        let may_send = has_frames && self.in_flight < self.min_in_flight();
         check.timer(may_send || self.is_report_urgent(), SEND, "frames that are due");
         check.timer(self.has_report() && !self.is_report_urgent(), REPORT, "a report");
         check.timer(!self.unconfirmed.is_empty(), CHECK, "unconfirmed frames");

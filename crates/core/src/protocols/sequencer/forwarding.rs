@@ -129,6 +129,11 @@ impl OwnMessages {
         self.messages.iter().map(|s| Entry::new(s.serial, Path::Ordered, s.token.as_ref()))
     }
 
+    /// Returns the seqno of the last message that has not come back.
+    pub(super) fn last_seqno(&self) -> Option<i64> {
+        self.messages.back().map(|entry| entry.seqno)
+    }
+
     pub(super) fn waiting(&self) -> usize {
         self.messages.len() - self.sent_count
     }

@@ -560,6 +560,11 @@ impl Protocol for Sequencer {
             }
             Query::Sequencer(reply) => reply.send(self.sequencer()),
             Query::LastOrdered(reply) => reply.send(self.own_messages.last_ordered?),
+            Query::LastAwaitingOrder(reply) => reply.send(self.own_messages.last_seqno()?),
+            Query::HasOrdered(of, seqno, reply) => {
+                let seen = self.delivering.seen();
+                reply.send(seen.has(*of, *seqno) && !seen.was_discarded(*of, *seqno))
+            }
             Query::LacksOrdered(of, last, reply) => reply.send(self.delivering.lacks(*of, *last)),
             Query::DeliveredAhead(reply) if self.uniform.is_overtaken(self.sequencer()) => {
                 reply.send(true)

@@ -2,12 +2,15 @@
 
 use super::route::payload;
 use super::{CAPACITY, SIZE, config, value};
-use crate::simulated::{join, ms, secs, simulate, simulate_topics, size, start, until};
+use crate::simulated::{broadcasts, join, ms, secs, simulate, simulate_topics, size, start, until};
 use rgroups::protocol::{Batch, Cx, Interests, Protocol, ProtocolConfig, Spec, Traffic};
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Subscription};
 use rgroups::{AckOptions, Channel, CloseError, Config, Event, Flags, Message};
 use rgroups_core::Rng;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The payload of the raw messages that [`join_and_fail_poison`] fails.
@@ -316,4 +319,56 @@ fn incomplete_close_is_a_gap_only_at_the_members_that_lack_a_message() {
         assert_eq!(gaps(&mut all), [lost]);
         assert_eq!(gaps(&mut idle), []);
     });
+}
+
+/// Shuts a publisher down within `limit`, while credit still paces its accepted messages. Returns whether the
+/// subscriber lacks one of them, and whether it has got a gap.
+async fn shut_down_with_backlog(net: &TestNet, config: &Config, limit: Duration) -> (bool, bool) {
+    const COUNT: usize = 6 * CAPACITY;
+    let hosts = net.hosts(["coordinator", "subscriber", "publisher"]);
+    let _coordinator = join(hosts[0].builder_with(config.clone())).await;
+    let subscriber = join(hosts[1].builder_with(config.clone())).await;
+    let publisher = join(hosts[2].builder_with(config.clone())).await;
+    until(|| size(&subscriber) == 3).await;
+    let mut subscription = subscriber.topic::<String>("orders").subscribe().await;
+    net.set_latency(ms(50), Duration::ZERO);
+    let reader = tokio::spawn(async move {
+        let mut delivered = 0;
+        let mut has_gap = false;
+        while let Ok(item) = timeout(secs(5), subscription.next()).await {
+            match value(item) {
+                Ok(_) => delivered += 1,
+                Err(_) => has_gap = true,
+            }
+        }
+        (delivered < COUNT, has_gap)
+    });
+
+    // A reader that replies to itself gets more messages accepted than the receivers have room for.
+    let orders = publisher.topic::<String>("orders");
+    let mut own = orders.subscribe().await;
+    orders.publish(&payload(0, SIZE)).await.unwrap();
+    own.next().await;
+    for number in 1..COUNT {
+        orders.publish(&payload(number, SIZE)).await.unwrap();
+    }
+    drop(own);
+    // The result tells only what the publisher knows.
+    let _ = publisher.shutdown(limit).await;
+    reader.await.expect("no panic")
+}
+
+#[test]
+fn close_that_gives_up_on_its_last_messages_is_a_gap_only_if_one_is_missing() {
+    for config in [config(), config().with_total_order().unwrap()] {
+        let outcomes = RefCell::new(BTreeSet::new());
+        for limit in (600..1_300).step_by(20).map(ms) {
+            simulate_topics(async |net| {
+                let (lacks_message, has_gap) = shut_down_with_backlog(&net, &config, limit).await;
+                assert_eq!(has_gap, lacks_message, "shutdown within {limit:?}");
+                outcomes.borrow_mut().insert((broadcasts(), lacks_message));
+            });
+        }
+        assert_eq!(outcomes.borrow().len(), 4, "the limits span the end of the backlog");
+    }
 }

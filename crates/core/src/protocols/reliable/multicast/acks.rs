@@ -313,9 +313,8 @@ impl ReliableMulticast {
             }
             let (messages, bytes) = acks.capacity.free(window, acks.counts_bytes);
             let fits = |m: &Message| messages > 0 && m.length() as u64 <= bytes;
-            let Some(mut msg) = acks.backlog.release(None, fits, cx) else { return };
-            self.assign_seqno(&mut msg, cx);
-            cx.send_down(msg);
+            let Some(msg) = acks.backlog.release(None, fits, cx) else { return };
+            self.send_released(msg, cx);
         }
     }
 

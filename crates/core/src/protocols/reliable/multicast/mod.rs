@@ -43,7 +43,8 @@ use crate::wire::header::NakAckHeader;
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
     Batch, Consumed, Cx, Dir, Event, Facility, Flow, FrequentEvents, Group, Interests, Message,
-    MessageRun, Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid, VecMap,
+    MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic,
+    Uuid, VecMap,
 };
 use acks::Acks;
 use alloc::vec::Vec;
@@ -85,6 +86,8 @@ pub struct ReliableMulticast {
     repair: Repair,
     /// The delivery confirmations that this member awaits before it leaves.
     leave_ack: Option<LeaveAck>,
+    /// Whether this member's close has listed the application's multicasts without a seqno as lost.
+    has_given_up: bool,
     /// The progress of JGroups members, and of members without RSVP.
     receipts: Receipts,
     /// Holds copies of small payloads, so that they do not keep packet buffers alive.
@@ -158,6 +161,21 @@ impl ReliableMulticast {
             cx.disarm(key);
         }
         *self = Self::new(self.settings);
+    }
+
+    /// Returns whether a close has given up on `msg`. It must not be sent, or its subscribers would get a gap
+    /// although they lack nothing.
+    fn is_abandoned(&self, msg: &Message) -> bool {
+        self.has_given_up && msg.serial != 0
+    }
+
+    /// Sends a multicast that has waited in this layer.
+    fn send_released(&mut self, mut msg: Message, cx: &mut Cx<'_>) {
+        if self.is_abandoned(&msg) {
+            return cx.discard(&mut msg, SendRefusal::Closed);
+        }
+        self.assign_seqno(&mut msg, cx);
+        cx.send_down(msg);
     }
 
     /// Assigns the next sequence number to a multicast. If it is a last fragment, first repeats the
@@ -286,6 +304,10 @@ impl Protocol for ReliableMulticast {
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         if msg.has(Flags::NO_RELIABILITY) {
             return Flow::Pass;
+        }
+        if self.is_abandoned(msg) {
+            cx.discard(msg, SendRefusal::Closed);
+            return Flow::Stop;
         }
         if self.admit(msg, cx) == Flow::Stop || self.repair.holds_back(msg, cx) {
             return Flow::Stop;

@@ -11,7 +11,7 @@ use crate::{Cx, MessageRun, Mutant, RunFlow, Trace};
 impl ReliableMulticast {
     /// Assigns sequence numbers to an outgoing run and retains its messages.
     pub(super) fn assign_run_seqnos(&mut self, run: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
-        if !self.has_capacity_for(run) || self.repair.are_multicasts_held() {
+        if !self.has_capacity_for(run) || self.repair.are_multicasts_held() || self.has_given_up {
             return RunFlow::Split;
         }
         let id = self.settings.id;

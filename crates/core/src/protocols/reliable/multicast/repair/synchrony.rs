@@ -308,9 +308,8 @@ impl ReliableMulticast {
             cx.deliver_up(oob);
             cx.deliver_up(batch);
         }
-        for mut msg in waiting {
-            self.assign_seqno(&mut msg, cx);
-            cx.send_down(msg);
+        for msg in waiting {
+            self.send_released(msg, cx);
         }
         self.report_send_window_state(cx);
     }
