@@ -347,10 +347,10 @@ async fn shut_down_with_backlog(net: &TestNet, config: &Config, limit: Duration)
     // A reader that replies to itself gets more messages accepted than the receivers have room for.
     let orders = publisher.topic::<String>("orders");
     let mut own = orders.subscribe().await;
-    orders.publish(&payload(0, SIZE)).await.unwrap();
+    orders.publish(&payload(0, SIZE)).await.expect("published");
     own.next().await;
     for number in 1..COUNT {
-        orders.publish(&payload(number, SIZE)).await.unwrap();
+        orders.publish(&payload(number, SIZE)).await.expect("published");
     }
     drop(own);
     // The result tells only what the publisher knows.
