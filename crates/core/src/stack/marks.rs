@@ -67,6 +67,8 @@ pub enum Mark {
     JoinChallengedAfterMerge,
     /// The join timer expires before discovery has ended its search.
     JoinTimerAwaitsSearch,
+    /// A joiner that finds no coordinator drops its own message to a member.
+    JoinerHidesFromMember,
     /// A member acknowledges a view for the second time.
     RetransmittedViewAcknowledged,
     /// The coordinator of a merged view drops a join request that waited during the merge.

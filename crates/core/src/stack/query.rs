@@ -258,6 +258,8 @@ pub enum Query<'a> {
     SearchStatus(&'a Reply<SearchStatus>),
     /// Whether a discovery layer has yet to report the result of a joiner's search.
     IsSearching(&'a Reply<bool>),
+    /// Whether this process is a joiner that must show this member no sign of life (GMS).
+    HidesFrom(Uuid, &'a Reply<bool>),
     /// Whether a joiner can find this member's group, by multicast or because the discovery source
     /// lists one of its members (discovery).
     IsDiscoverable(&'a Reply<bool>),

@@ -7,7 +7,7 @@ use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::types::send::AckOptions;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Consumption, StateTransferResult};
+use rgroups_sim::cluster::{Consumption, StateTransferResult, transport_addresses};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -391,6 +391,41 @@ fn joiner_without_join_response_gets_messages_since_failover() {
     c.run_for(120 * SECOND);
     let got = delivered(&c, "J");
     assert!(got.contains(&first) && got.contains(&second), "{got:?}");
+}
+
+/// The joiners precede the members that have the view, but cannot succeed the coordinator.
+#[test]
+fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
+    let plans = [StackPlan::udp(), StackPlan::tcp(transport_addresses(4))];
+    let joiners: [&[&str]; 2] = [&["J"], &["I", "J"]];
+    // With the longer list, heartbeats are sparse.
+    let later: [&[&str]; 2] = [&["K"], &["K", "L", "M", "N", "O", "P", "Q", "R", "S"]];
+    for seed in 0..16 {
+        let plan = plans[seed % 2].clone();
+        let (joiners, later) = (joiners[seed / 2 % 2], later[seed / 4 % 2]);
+        let mut c = group(seed as u64, plan, &["A"]);
+        for name in joiners {
+            c.start(name);
+            drop_messages(&mut c, Some("A"), name, "GMS", "JOIN_RSP");
+        }
+        await_view_size(&mut c, &["A"], 1 + joiners.len());
+        for name in later {
+            c.start(name);
+        }
+        await_view_size(&mut c, later, 1 + joiners.len() + later.len());
+        if seed < 8 {
+            c.crash("A");
+        } else {
+            c.leave("A");
+        }
+
+        let survivors = [joiners, later].concat();
+        let has_all = |c: &Cluster, name: &str| {
+            c.view(name).is_some_and(|view| view.members.len() == survivors.len())
+        };
+        let has_recovered = c.run_until(20 * SECOND, |c| survivors.iter().all(|m| has_all(c, m)));
+        assert!(has_recovered, "seed {seed}");
+    }
 }
 
 #[test]

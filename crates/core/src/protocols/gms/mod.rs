@@ -541,6 +541,9 @@ impl Protocol for Gms {
                 // This includes the instant of the installation, at which layers release held messages.
                 reply.send(*now <= self.merge_expected_until || self.pending_merge().is_some())
             }
+            Query::HidesFrom(m, reply) => {
+                reply.send(self.view.is_none() && self.join.hides_from(*m))
+            }
             Query::Leaves(m, reply) => reply.send(self.requests.is_leaving(*m)),
             Query::HoldCapacity { from, coming, total_buffered, reply } => {
                 reply.send(self.held.capacity(*from, *coming, *total_buffered))
