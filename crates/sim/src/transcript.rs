@@ -250,7 +250,6 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         Trace::Stalled { time } => write!(w, "was paused for {time:?}"),
         Trace::Unsuspected { member } => write!(w, "no longer suspects {}", n(member)),
         Trace::Membership { state } => write!(w, "is {state}"),
-        Trace::JoinerHides { from } => write!(w, "hides from {}", n(from)),
         Trace::JoinAttempt { coordinator, attempt } => {
             write!(w, "asks {} to join, attempt {attempt}", n(coordinator))
         }

@@ -81,6 +81,11 @@ pub enum MembershipEvent {
     /// Down, from GMS: the given member has requested to leave the group voluntarily, and is
     /// still in the view.
     Leaves(Uuid),
+    /// Down, from GMS: the given member is next in line, but cannot take over, because it has not
+    /// received its join response.
+    LacksView(Uuid),
+    /// Down, from GMS to reliable unicast: unicasts of this excluded member have been dropped.
+    UnicastsRefused(Uuid),
     /// Down, from GMS at every member: the next view removes the given member at its own request.
     LeftVoluntarily(Uuid),
     /// Requests that the coordinator exclude these members. Down, from flow control: they have
@@ -138,6 +143,9 @@ pub enum FailureEvent {
     /// Up: these members are suspected. Suspicions are unverified below VERIFY_SUSPECT, and
     /// verified above it.
     Suspect(Vec<Suspicion>),
+    /// Up, from a failure detector to GMS: the coordinator is suspected or leaving, and another member
+    /// has to act on the suspicions.
+    SuccessorAwaited,
     /// Down, from VERIFY_SUSPECT: these suspects are being verified.
     Verify(Vec<Uuid>),
     /// Up or down: these suspects turned out to be alive.
@@ -479,7 +487,8 @@ pub enum Purpose {
     Join,
     /// MERGE3 is announcing the installed view.
     Merge,
-    /// The transport is resolving physical addresses, or an observer is looking for members.
+    /// The transport is resolving physical addresses, an observer is looking for members, or GMS
+    /// asks a successor whether it has joined.
     Addresses,
 }
 

@@ -67,8 +67,8 @@ pub enum Mark {
     JoinChallengedAfterMerge,
     /// The join timer expires before discovery has ended its search.
     JoinTimerAwaitsSearch,
-    /// A joiner that finds no coordinator drops its own message to a member.
-    JoinerHidesFromMember,
+    /// The member that should succeed the coordinator responds that it has not joined.
+    SuccessorLacksView,
     /// A member acknowledges a view for the second time.
     RetransmittedViewAcknowledged,
     /// The coordinator of a merged view drops a join request that waited during the merge.
@@ -144,6 +144,8 @@ pub enum Mark {
     FragmentsOfMergedViewKept,
     /// An incomplete message is discarded because its stream was interrupted.
     InterruptedMessageDiscarded,
+    /// A fragment is dropped, because later unicasts overtook it and were refused before a merge.
+    FragmentBehindRefusedUnicasts,
 
     // Total order
     /// A forward is dropped because it precedes its author's restart.

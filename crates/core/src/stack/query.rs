@@ -100,9 +100,8 @@ pub enum Query<'a> {
     MergeImminent(Time, &'a Reply<bool>),
     /// The current suspicions (failure detection).
     Suspects(&'a Reply<Vec<Suspicion>>),
-    /// Whether the given member has requested to leave the group voluntarily (GMS). Failure
-    /// detection skips such members when it determines which member must act on a suspicion.
-    Leaves(Uuid, &'a Reply<bool>),
+    /// Whether this member cannot succeed the coordinator, because it has requested to leave or lacks a view (GMS).
+    IsPassedOver(Uuid, &'a Reply<bool>),
     /// The progress of the stability protocol (STABLE).
     Stability(&'a Reply<StabilityGauge>),
     /// The fragment size in bytes, which is the credit that a large message needs to start
@@ -258,8 +257,6 @@ pub enum Query<'a> {
     SearchStatus(&'a Reply<SearchStatus>),
     /// Whether a discovery layer has yet to report the result of a joiner's search.
     IsSearching(&'a Reply<bool>),
-    /// Whether this process is a joiner that must show this member no sign of life (GMS).
-    HidesFrom(Uuid, &'a Reply<bool>),
     /// Whether a joiner can find this member's group, by multicast or because the discovery source
     /// lists one of its members (discovery).
     IsDiscoverable(&'a Reply<bool>),
@@ -283,6 +280,9 @@ pub enum Query<'a> {
     /// This happens if the multicast window was restarted at or beyond the position, or the unicast
     /// connection was replaced. Fragmentation then discards the incomplete message.
     InterruptedAfter(StreamPosition, &'a Reply<bool>),
+    /// The highest seqno that had arrived on the connection from this member when GMS last dropped
+    /// its unicasts (reliable unicast). No reply means that none were dropped.
+    RefusedUpTo(Uuid, &'a Reply<i64>),
     /// Whether received messages of the given sender are buffered, and will not be delivered until
     /// another view is installed (GMS, total order).
     HeldForView(Uuid, &'a Reply<bool>),

@@ -119,11 +119,6 @@ pub enum Trace {
         /// A short description: "joining", "coordinator", "leaving", "merging" …
         state: &'static str,
     },
-    /// This joiner finds no coordinator, and dropped its own message so that a member suspects it.
-    JoinerHides {
-        /// The destination of the message.
-        from: Uuid,
-    },
     /// This member sent a join request.
     JoinAttempt {
         /// The destination of the request.

@@ -30,10 +30,6 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     // Without loss, delays or pauses, only a member that crashes may be suspected. Otherwise,
     // suspecting a live member is exempt only if a fault could have kept it from responding.
     let unjustified = suspicions(h).filter(|s| {
-        if hid_during_verification(h, c, s) {
-            let exemption = Some(Exemption::UnresponsiveMember);
-            return tally::violates(Invariant::SuspicionAccuracy, false, exemption);
-        }
         if c.lossless_and_timely {
             let exemption = unannounced_leave(h, s);
             return tally::violates(Invariant::SuspicionAccuracy, ever_died(h, s.of), exemption);
@@ -62,18 +58,6 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
             Some(Suspicion { by, of: *member, at: f.at, history_index })
         }
         _ => None,
-    })
-}
-
-/// Returns whether the suspect was a joiner without a coordinator, and withheld its response.
-fn hid_during_verification(h: &History, c: &Conditions, s: &Suspicion) -> bool {
-    let Some(suspect) = h.incarnation_of(s.of) else { return false };
-    let is_recent = |at| c.bounds.as_ref().is_none_or(|b| s.at.since(at) <= b.verification);
-    h.entries_of(suspect).any(|(index, entry)| match entry.event {
-        EventKind::Trace(Trace::JoinerHides { from }) => {
-            from == h.id(s.by) && index < s.history_index && is_recent(entry.at)
-        }
-        _ => false,
     })
 }
 
@@ -154,16 +138,6 @@ mod tests {
     fn suspect(h: &mut History, at: u64) {
         let event = EventKind::Trace(suspected());
         push_at(h, Time(at), Some(A), event);
-    }
-
-    #[test]
-    fn joiner_that_hides_excuses_only_the_member_that_it_hides_from() {
-        for (from, is_excused) in [(A, true), (C, false)] {
-            let mut h = three_members_in_one_view();
-            push(&mut h, B, EventKind::Trace(Trace::JoinerHides { from: id(from) }));
-            push(&mut h, A, EventKind::Trace(suspected()));
-            assert_eq!(found(&h, true).is_empty(), is_excused);
-        }
     }
 
     #[test]

@@ -20,16 +20,19 @@ pub enum Trigger {
     Freeze,
     /// A provider asks its application for a snapshot of the state.
     StateCut,
+    /// A joiner sends its request to a coordinator.
+    JoinRequest,
 }
 
 impl Trigger {
     /// All triggers, with their keywords in saved scenarios.
-    pub(super) const ALL: [(Trigger, &str); 5] = [
+    pub(super) const ALL: [(Trigger, &str); 6] = [
         (Trigger::View, "view"),
         (Trigger::MergeStarted, "merging"),
         (Trigger::Merged, "merged"),
         (Trigger::Freeze, "freeze"),
         (Trigger::StateCut, "state"),
+        (Trigger::JoinRequest, "join"),
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -41,6 +44,7 @@ impl Trigger {
             (Self::Merged, EventKind::View(view)) => view.is_merge(),
             (Self::View, EventKind::View(_))
             | (Self::StateCut, EventKind::StateRequested(_))
+            | (Self::JoinRequest, EventKind::Trace(Trace::JoinAttempt { .. }))
             | (Self::MergeStarted, EventKind::Trace(Trace::Merge { step: "started" }))
             | (Self::Freeze, EventKind::Trace(Trace::TailRepair { step: "frozen", .. })) => true,
             _ => false,

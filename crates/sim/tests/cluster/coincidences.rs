@@ -400,8 +400,9 @@ fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
     let joiners: [&[&str]; 2] = [&["J"], &["I", "J"]];
     // With the longer list, heartbeats are sparse.
     let later: [&[&str]; 2] = [&["K"], &["K", "L", "M", "N", "O", "P", "Q", "R", "S"]];
-    for seed in 0..16 {
+    for seed in 0..32 {
         let plan = plans[seed % 2].clone();
+        let plan = if seed < 16 { plan } else { plan.without("FD_ALL3") };
         let (joiners, later) = (joiners[seed / 2 % 2], later[seed / 4 % 2]);
         let mut c = group(seed as u64, plan, &["A"]);
         for name in joiners {
@@ -413,7 +414,8 @@ fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
             c.start(name);
         }
         await_view_size(&mut c, later, 1 + joiners.len() + later.len());
-        if seed < 8 {
+        let earlier = multicast(&mut c, "K");
+        if seed % 16 < 8 {
             c.crash("A");
         } else {
             c.leave("A");
@@ -423,8 +425,12 @@ fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
         let has_all = |c: &Cluster, name: &str| {
             c.view(name).is_some_and(|view| view.members.len() == survivors.len())
         };
-        let has_recovered = c.run_until(20 * SECOND, |c| survivors.iter().all(|m| has_all(c, m)));
+        let has_recovered = c.run_until(10 * SECOND, |c| survivors.iter().all(|m| has_all(c, m)));
         assert!(has_recovered, "seed {seed}");
+        c.run_for(SECOND);
+        for name in joiners {
+            assert!(delivered(&c, name).contains(&earlier), "seed {seed}: {name}");
+        }
     }
 }
 

@@ -684,3 +684,27 @@ fn message_ordered_before_a_join_is_no_lost_sequencer_tail() {
         assert!(failed_members(&mut c, operation).is_empty(), "{operation:?}");
     }
 }
+
+/// B refuses the fragments that arrive while it has excluded A. A lost one arrives once the merge has begun.
+#[test]
+fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
+    // The fragments of the message have the seqnos 2 to 6.
+    for lost_seqno in 2..6 {
+        let mut c = Cluster::new(Settings::new(1, with_small_limits(StackPlan::udp())));
+        c.form(&["A", "B"]);
+        c.block_link("A", "B");
+        await_members(&mut c, "B", 1);
+        c.heal();
+
+        let (from, to, seqno) = (c.host("A"), c.host("B"), Some(lost_seqno));
+        let lost = Pattern { from, to, seqno, ..Pattern::of_kind("UNICAST3", "DATA") };
+        c.add_rule(Rule::new(lost, Action::Drop, None));
+        c.send("A", &Outgoing { oob: true, ..Outgoing::new(Some("B"), 20_000) });
+        let is_merging = |event: &EventKind| matches!(event, EventKind::Trace(Trace::Merge { .. }));
+        assert!(c.run_until(30 * SECOND, |c| entries(c, "B").any(is_merging)));
+        c.clear_rules();
+        await_members(&mut c, "B", 2);
+        c.run_for(10 * SECOND);
+        assert_eq!(reassembly_bytes(&c, "B"), 0, "seqno {lost_seqno}");
+    }
+}

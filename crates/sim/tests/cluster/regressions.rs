@@ -9,10 +9,7 @@ use std::path::Path;
 
 /// Scenarios that still fail, once for each invariant that they violate. Remove an entry with its
 /// fix. Until then, the violation shows that the scenario reaches its bug, and it needs no mark.
-const KNOWN_FAILING: &[(&str, Invariant)] = &[
-    ("unicast-fragments-orphaned-by-a-merge", Invariant::DrainedBuffers),
-    ("unicast-fragments-orphaned-by-a-merge", Invariant::NoAgeing),
-];
+const KNOWN_FAILING: &[(&str, Invariant)] = &[];
 
 fn saved_scenarios() -> Vec<(String, Configuration)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/regressions");

@@ -40,6 +40,7 @@ mod soak;
 mod states;
 mod status;
 mod stock_configs;
+mod succession;
 mod sync;
 mod test_group;
 mod variants;

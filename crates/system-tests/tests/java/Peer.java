@@ -26,10 +26,12 @@ import org.jgroups.Version;
 import org.jgroups.View;
 import org.jgroups.fork.ForkChannel;
 import org.jgroups.protocols.DISCARD;
+import org.jgroups.protocols.DROP;
 import org.jgroups.protocols.FlowControl;
 import org.jgroups.protocols.MFC;
 import org.jgroups.protocols.TP;
 import org.jgroups.protocols.UFC;
+import org.jgroups.protocols.pbcast.GMS;
 import org.jgroups.protocols.pbcast.NAKACK2;
 import org.jgroups.stack.Protocol;
 import org.jgroups.stack.ProtocolStack;
@@ -45,6 +47,7 @@ import org.jgroups.util.NameCache;
  * <p>System properties: {@code peer.port} sets the port, {@code peer.mute} discards all outgoing
  * messages, {@code peer.wait} delays the connect until a line is read, and {@code peer.zone} adds a
  * key to the address and prints that key of every member after each view.
+ * {@code peer.dropJoinResponsesOf} names a coordinator whose join responses are dropped.
  */
 public class Peer implements Receiver {
     /** Shorter payloads are printed. Longer ones start with a sequence number and are checked. */
@@ -124,6 +127,10 @@ public class Peer implements Receiver {
         DISCARD discard = new DISCARD();
         discard.setDownDiscardRate(Boolean.getBoolean("peer.mute") ? 1 : 0);
         stack.insertProtocol(discard, Position.ABOVE, TP.class);
+        String ignored = System.getProperty("peer.dropJoinResponsesOf");
+        if (ignored != null) {
+            dropJoinResponses(stack, ignored);
+        }
         if (ZONE != null) {
             channel.addAddressGenerator(
                     () -> ExtendedUUID.randomUUID(args[1]).put("zone", ZONE.getBytes()));
@@ -141,6 +148,17 @@ public class Peer implements Receiver {
             say("done " + line);
         }
         System.exit(0);
+    }
+
+    private static void dropJoinResponses(ProtocolStack stack, String coordinator) throws Exception {
+        GMS gms = stack.findProtocol(GMS.class);
+        DROP drop = new DROP().addUpFilter(message -> {
+            GMS.GmsHeader header = message.getHeader(gms.getId());
+            return header != null
+                    && header.getType() == GMS.GmsHeader.JOIN_RSP
+                    && coordinator.equals(NameCache.get(message.getSrc()));
+        });
+        stack.insertProtocol(drop, Position.BELOW, GMS.class);
     }
 
     private static void set(Protocol protocol, String field, String number) {

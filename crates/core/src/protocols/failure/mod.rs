@@ -16,8 +16,8 @@ pub use verify_suspect2::{
 use crate::{Cx, Dir, FailureEvent, Query, Suspicion, Uuid, VecMap};
 
 /// Passes all known suspicions up if this member is the one to act on them, that is, if every
-/// member before it in the view is suspected or leaving. GMS applies the same rule. Returns whether
-/// the suspicions were passed up.
+/// member before it in the view is suspected, is leaving or lacks a view. GMS applies the same rule.
+/// Returns whether the suspicions were passed up.
 ///
 /// `own` are the suspicions of the calling detector (FD_ALL3 or FD_SOCK2). Those of the other
 /// detector in the stack are added. Otherwise, if each detector suspected only some of the members
@@ -32,11 +32,20 @@ pub(crate) fn report_suspects(own: &VecMap<Uuid, Suspicion>, cx: &mut Cx<'_>) ->
             suspects.entry(s.member).or_insert(s);
         }
     }
-    let leaves = |m: Uuid| cx.ask_above(|reply| Query::Leaves(m, reply)).unwrap_or(false);
-    let mut before = cx.group().members().iter().take_while(|m| **m != cx.local());
-    let acts = !suspects.is_empty() && before.all(|m| suspects.contains_key(m) || leaves(*m));
-    if acts {
-        cx.raise(Dir::Up, FailureEvent::Suspect(suspects.into_values().collect()));
+    if suspects.is_empty() {
+        return false;
     }
-    acts
+    let is_passed_over = |m: Uuid| {
+        suspects.contains_key(&m)
+            || cx.ask_above(|reply| Query::IsPassedOver(m, reply)).unwrap_or(false)
+    };
+    let mut before = cx.group().members().iter().copied().take_while(|m| *m != cx.local());
+    let Some(acting) = before.find(|m| !is_passed_over(*m)) else {
+        cx.raise(Dir::Up, FailureEvent::Suspect(suspects.into_values().collect()));
+        return true;
+    };
+    if cx.group().coordinator() != Some(acting) {
+        cx.raise(Dir::Up, FailureEvent::SuccessorAwaited);
+    }
+    false
 }

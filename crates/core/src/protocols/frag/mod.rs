@@ -26,6 +26,7 @@ mod tests;
 pub use config::{Frag2Config, Frag3Config, Frag4Config, FragSettings};
 pub(crate) use split::is_cancellation;
 
+use crate::protocols::reliable::sequence_number;
 use crate::stack::query::StreamPosition;
 use crate::stack::size;
 use crate::types::capabilities;
@@ -33,7 +34,7 @@ use crate::wire::Hints;
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, Mark,
     MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal,
-    SendToken, Spec, StateEvent, TimerKey, Traffic, wire,
+    SendToken, Spec, StateEvent, TimerKey, Traffic, Uuid, wire,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -156,6 +157,12 @@ impl Frag2 {
                 continue;
             };
             self.fragments_received += 1;
+            if class == (false, true) && precedes_refused_unicast(src, &m, cx) {
+                cx.mark(Mark::FragmentBehindRefusedUnicasts);
+                cx.drop_from_peer(DropReason::Stale, Some(src));
+                credit.add_to(&mut self.assembler.freed);
+                continue;
+            }
             if f.frag.checked_add(1) == Some(f.total)
                 && !capabilities::is_rgroups(src)
                 && !m.has(wire::Flags::OOB)
@@ -194,6 +201,13 @@ impl Frag2 {
         batch.replace(out);
         self.return_credit(cx);
     }
+}
+
+/// Returns whether the unicast `fragment` was sent before one that GMS dropped while `src` was excluded.
+/// The dropped ones may include the rest of its message, so that nothing would end the reassembly.
+fn precedes_refused_unicast(src: Uuid, fragment: &Message, cx: &Cx<'_>) -> bool {
+    let Some(refused) = cx.ask_below(|reply| Query::RefusedUpTo(src, reply)) else { return false };
+    sequence_number(fragment).is_some_and(|seqno| refused.wrapping_sub(seqno) >= 0)
 }
 
 impl Protocol for Frag2 {

@@ -95,11 +95,16 @@ impl Gms {
     /// has no receive window for it, and only a merge can start one.
     fn readmits(&self, view: &View, ours: &View, local: Uuid) -> bool {
         // An rgroups coordinator appends joiners, so it keeps the order, and the members before this
-        // one must be known. A JGroups coordinator may use any order.
+        // one must be known. Only a successor may have moved, past members without a view. A JGroups
+        // coordinator may use any order.
         let rank = view.rank(local).unwrap_or(0);
         let (older, younger) = view.members.split_at(rank);
         let known = older.iter().chain(younger.iter().filter(|m| ours.contains(**m)));
-        let is_appended = ours.members.iter().filter(|m| view.contains(**m)).eq(known);
+        let staying = ours.members.iter().filter(|m| view.contains(**m));
+        let successor = Some(view.coordinator())
+            .filter(|first| ours.contains(*first) && !view.contains(ours.coordinator()));
+        let keeps_place = |m: &&Uuid| Some(**m) != successor;
+        let is_appended = staying.filter(keeps_place).eq(known.filter(keeps_place));
         view.members.iter().any(|m| self.has_removed(*m))
             || is_rgroups(view.id.creator) && !is_appended
     }

@@ -231,6 +231,7 @@ impl Gms {
             for m in may_repeat_join.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
             }
+            self.admissions.record_passed_over(self.requests.viewless.iter().copied().collect());
         }
         for m in &next.leavers {
             self.send_leave_response(*m, cx);

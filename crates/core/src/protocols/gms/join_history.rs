@@ -38,8 +38,6 @@ pub(super) struct JoinHistory {
     /// The total number of join requests sent since a coordinator last deferred the join.
     pub(super) attempts: u32,
     reports: VecMap<Uuid, Report>,
-    /// Whether the last discovery round found no coordinator, although members of a group are alive.
-    pub(super) awaits_coordinator: bool,
     /// Since when every discovery round has found a group without a coordinator.
     leaderless_since: Option<Time>,
     /// The joiner that is expected to form the group, and for how many rounds it has not.
@@ -98,18 +96,6 @@ impl JoinHistory {
     /// Returns whether any member reported being in a group itself within `max_age`.
     pub(super) fn has_live_members(&self, now: Time, max_age: Duration) -> bool {
         self.reports.values().filter_map(|r| r.claimed_member_at).any(|at| now.since(at) <= max_age)
-    }
-
-    /// Returns whether the joiner must show `member` no sign of life.
-    ///
-    /// A coordinator may have admitted the joiner and failed before it responded. If the joiner is next in
-    /// line, the other members wait for it to take over until they suspect it. While it finds no
-    /// coordinator, it therefore sends only to those that may still respond to its request.
-    pub(super) fn hides_from(&self, member: Uuid) -> bool {
-        let denies_being_coordinator = self.reports.get(&member).is_some_and(|report| {
-            report.claimed_member_at.is_some() && report.claimed_coordinator_at.is_none()
-        });
-        self.awaits_coordinator && (self.requests_sent_to(member) == 0 || denies_being_coordinator)
     }
 
     /// Returns whether the discovery report `f` is trusted: it comes from the described member

@@ -103,7 +103,6 @@ impl Gms {
         let trusted = |f: &&&Found| f.coordinator && self.join.trusts(f);
         let coordinators: BTreeSet<Uuid> =
             others.iter().filter(trusted).map(|f| f.member).collect();
-        self.join.awaits_coordinator = coordinators.is_empty() && self.has_live_members(cx.now);
         if !coordinators.is_empty() {
             return self.request_join(&coordinators, cx);
         }

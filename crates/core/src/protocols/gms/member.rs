@@ -6,7 +6,7 @@ use super::ancestry::{Descent, read_origin};
 use super::payload::{DeltaError, ViewAnnouncement};
 use super::unrepaired::report_unrepaired_tails;
 use super::view_recovery::ViewRecovery;
-use super::{Gms, MAX_EXCLUDED, Role, VIEW_RECOVERY, payload};
+use super::{Gms, MAX_EXCLUDED, Role, SUCCESSOR, VIEW_RECOVERY, payload};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
@@ -164,6 +164,7 @@ impl Gms {
         self.view_requested_at = None;
         self.recovery = ViewRecovery::default();
         cx.disarm(VIEW_RECOVERY);
+        cx.disarm(SUCCESSOR);
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
             self.end_round(cx);
         }

@@ -13,6 +13,7 @@
 //! - [`member`]: receiving and installing views.
 //! - [`ancestry`]: which views are accepted, and what they mean for each peer.
 //! - [`view_recovery`], [`succession`]: recovery from missed views.
+//! - [`successor_check`]: passing over a successor that has no view.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
 //! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
@@ -42,6 +43,7 @@ mod pending;
 mod requests;
 mod subgroup;
 mod succession;
+mod successor_check;
 mod synchrony;
 #[cfg(test)]
 mod tests;
@@ -173,6 +175,8 @@ const HELD: TimerKey = TimerKey(5);
 /// Requests a missed view.
 const VIEW_RECOVERY: TimerKey = TimerKey(6);
 const EVICT: TimerKey = TimerKey(7);
+/// Asks the successor of a failed coordinator whether it has a view.
+const SUCCESSOR: TimerKey = TimerKey(8);
 
 /// The GMS protocol. See the module documentation.
 #[derive(Debug, Default)]
@@ -286,7 +290,7 @@ impl Gms {
 
     /// Clears all group state, before a join and after a leave. Keeps the role and the counters.
     fn reset(&mut self, cx: &mut Cx<'_>) {
-        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY, EVICT] {
+        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY, EVICT, SUCCESSOR] {
             cx.disarm(key);
         }
         self.abandon_evictions(None, &SendRefusal::Closed, cx);
@@ -344,7 +348,10 @@ impl Gms {
         // dropped too. Otherwise a later merge would pass those old messages up, although the ones
         // that followed them have been dropped.
         let dropped = match refused {
-            true => kept.len() + self.held.forget(src),
+            true => {
+                cx.raise(Dir::Down, MembershipEvent::UnicastsRefused(src));
+                kept.len() + self.held.forget(src)
+            }
             false => {
                 self.on_newer_view(src, cx);
                 self.held.hold(kept, cx.now)
@@ -466,6 +473,16 @@ impl Protocol for Gms {
                 Dir::Up,
                 Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }),
             ) => self.found(members, cx),
+            (
+                Dir::Up,
+                Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Addresses, members }),
+            ) => {
+                self.on_discovery_responses(members, cx);
+                return Flow::Pass;
+            }
+            (Dir::Up, Event::Failure(FailureEvent::SuccessorAwaited)) => {
+                self.schedule_successor_check(cx)
+            }
             (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 self.blockers.retain(|m| !list.iter().any(|s| s.member == *m));
                 self.suspect(list, cx);
@@ -520,6 +537,7 @@ impl Protocol for Gms {
             MERGE => self.merge_timer(cx),
             VIEW_RECOVERY => self.request_newer_view(cx),
             EVICT => self.advance_evictions(cx),
+            SUCCESSOR => self.check_successor(cx),
             HELD => {
                 self.counters.held_dropped += self.held.expire(cx.now) as u64;
                 self.schedule_expiry(cx);
@@ -541,10 +559,9 @@ impl Protocol for Gms {
                 // This includes the instant of the installation, at which layers release held messages.
                 reply.send(*now <= self.merge_expected_until || self.pending_merge().is_some())
             }
-            Query::HidesFrom(m, reply) => {
-                reply.send(self.view.is_none() && self.join.hides_from(*m))
+            Query::IsPassedOver(m, reply) => {
+                reply.send(self.requests.is_leaving(*m) || self.requests.viewless.contains(m))
             }
-            Query::Leaves(m, reply) => reply.send(self.requests.is_leaving(*m)),
             Query::HoldCapacity { from, coming, total_buffered, reply } => {
                 reply.send(self.held.capacity(*from, *coming, *total_buffered))
             }
@@ -625,6 +642,7 @@ impl Protocol for Gms {
             check.empty(self.requests.len(), "membership requests");
             check.empty(self.joiner_digests.len(), "digests of joiners");
             check.empty(self.deferred_joiners.len(), "deferred joiners");
+            check.empty(self.requests.viewless.len(), "members without a view");
             check.empty(self.blockers.len(), "blockers of a view");
             check.empty(self.evictions.len(), "evictions");
         }

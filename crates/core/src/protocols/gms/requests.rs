@@ -25,6 +25,8 @@ pub(super) struct Requests {
     /// What other `leavers` have given up on.
     pub(super) abandoned: Vec<crate::wire::envelope::Abandoned>,
     suspects: BTreeSet<Uuid>,
+    /// The members that were next in line, but [have no view](super::successor_check).
+    pub(super) viewless: BTreeSet<Uuid>,
     /// When the first request was queued.
     since: Option<Time>,
 }
@@ -107,10 +109,15 @@ impl Requests {
         self.leavers.contains(&member) || self.suspects.contains(&member)
     }
 
-    /// Returns the acting coordinator: the first member of `view`, other than `except`, that is not
-    /// departing.
+    /// Returns whether `member` stays, and is not known to lack a view.
+    pub(super) fn can_coordinate(&self, member: Uuid) -> bool {
+        !self.is_departing(member) && !self.viewless.contains(&member)
+    }
+
+    /// Returns the acting coordinator: the first member of `view`, other than `except`, that can
+    /// coordinate.
     pub(super) fn first_surviving(&self, view: &View, except: Option<Uuid>) -> Option<Uuid> {
-        view.members.iter().copied().find(|m| !self.is_departing(*m) && Some(*m) != except)
+        view.members.iter().copied().find(|m| self.can_coordinate(*m) && Some(*m) != except)
     }
 
     /// Returns when the first request was queued, or `None` if no request applies to `view`.
@@ -129,6 +136,9 @@ impl Requests {
     pub(super) fn next_view(&self, view: &View) -> NextView {
         let stays = |m: &Uuid| !self.is_departing(*m);
         let mut members: Vec<Uuid> = view.members.iter().copied().filter(stays).collect();
+        if let Some(acting) = members.iter().position(|m| self.can_coordinate(*m)) {
+            members[..=acting].rotate_right(1);
+        }
         let (already_in, joiners): (Vec<Uuid>, Vec<Uuid>) =
             self.joiners.iter().map(|(m, ..)| *m).filter(stays).partition(|m| view.contains(*m));
         members.extend(&joiners);
@@ -154,6 +164,7 @@ impl Requests {
         self.volunteers.retain(|m| view.contains(*m));
         self.abandoned.retain(|abandoned| view.contains(abandoned.member));
         self.suspects.retain(|m| view.contains(*m));
+        self.viewless.clear();
         if self.len() == 0 {
             self.since = None;
         }

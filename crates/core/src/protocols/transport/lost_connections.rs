@@ -57,7 +57,11 @@ impl LostConnections {
                 *self = Self { is_leaving: true, ..Self::default() };
             }
             // This member may now be the one that acts on the remaining suspicions.
-            Event::Membership(MembershipEvent::View(_) | MembershipEvent::Leaves(_)) => {
+            Event::Membership(
+                MembershipEvent::View(_)
+                | MembershipEvent::Leaves(_)
+                | MembershipEvent::LacksView(_),
+            ) => {
                 self.suspects.retain(|member, _| cx.is_member(*member));
                 self.replaced_at.retain(|member, _| cx.is_member(*member));
                 if !self.suspects.is_empty() {

@@ -177,6 +177,12 @@ impl Configuration {
             until: FAULTS_UNTIL,
         });
         draw.faults(run_spec, &stack_params);
+        if matches!(run_spec.profile, Profile::OneWay | Profile::Triggered | Profile::Mixed) {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0090);
+            if draw.rng.chance(0.2) {
+                draw.founder_fails_during_a_join();
+            }
+        }
         if matches!(run_spec.profile, Profile::Lan | Profile::Lossy) {
             // A separate random stream leaves the seed's other draws unchanged.
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0002);

@@ -72,6 +72,30 @@ impl ScheduleBuilder {
         }
     }
 
+    /// Replaces the first starts of the nodes. The founder admits the second node, whose response is lost,
+    /// admits the others, and departs.
+    pub(super) fn founder_fails_during_a_join(&mut self) {
+        let names = self.names.clone();
+        let [founder, second, later @ ..] = &names[..] else { return };
+        self.schedule
+            .retain(|(at, action)| *at >= FAULTS_FROM || !matches!(action, Action::Start(_)));
+        self.at(Duration::ZERO, Action::Start(founder.clone()));
+
+        let joins_at = Duration::from_millis(2_500);
+        self.at(joins_at, Action::Start(second.clone()));
+        self.at(joins_at, Action::Await(Trigger::JoinRequest, Duration::from_secs(5)));
+        self.at(joins_at, Action::BlockLink(founder.clone(), second.clone()));
+        for name in later {
+            let when = self.random_duration(joins_at, Duration::from_secs(3));
+            self.at(when, Action::Start(name.clone()));
+        }
+
+        let departs_at = self.random_duration(Duration::from_secs(4), FAULTS_FROM);
+        let returns_at = departs_at + Duration::from_secs(8);
+        self.replace(founder.clone(), departs_at, returns_at);
+        self.at(departs_at + Duration::from_millis(100), Action::Heal);
+    }
+
     /// Adds a fault of any kind that lasts from `when` to `until`.
     fn random_fault(&mut self, when: Duration, until: Duration) {
         let node = self.random_node();

@@ -27,9 +27,8 @@ use crate::types::capabilities::is_rgroups;
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Address, Body, Extension, Header, Message as WireMessage, ProtId};
 use crate::{
-    Batch, Cx, Dir, Event, Evidence, FailureEvent, Flow, Mark, MembershipEvent, Message,
-    MessageRun, Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, VecMap,
-    attributes,
+    Batch, Cx, Dir, Event, Evidence, FailureEvent, Flow, MembershipEvent, Message, MessageRun,
+    Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, VecMap, attributes,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -361,22 +360,6 @@ fn is_retransmission(m: &Message) -> bool {
     m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(NakAckHeader::XmitRsp(_))))
 }
 
-/// Drops a unicast of a joiner that wants its receiver to suspect it. Any message would be a sign of life,
-/// even an acknowledgement.
-#[cold]
-fn drop_if_hiding(msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-    let Some(to) = msg.dest.as_ref().and_then(Address::uuid) else { return Flow::Pass };
-    if cx.ask_above(|reply| Query::HidesFrom(to, reply)) != Some(true) {
-        return Flow::Pass;
-    }
-    cx.mark(Mark::JoinerHidesFromMember);
-    cx.trace(|| Trace::JoinerHides { from: to });
-    // As with loss in the network, the send itself succeeds.
-    cx.resolve_if_awaited(msg.token.take(), Ok(()));
-    *msg = Message::default();
-    Flow::Stop
-}
-
 fn is_of_reliable_multicast(m: &Message) -> bool {
     m.headers.iter().any(|(_, h)| matches!(h, Header::NakAck(_)))
 }
@@ -405,11 +388,7 @@ impl Protocol for FdAll3 {
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
         if self.monitors.is_none() {
-            if msg.is_multicast() {
-                self.multicast_since_tick |= !is_retransmission(msg);
-            } else if self.peers.is_empty() {
-                return drop_if_hiding(msg, cx);
-            }
+            self.multicast_since_tick |= msg.is_multicast() && !is_retransmission(msg);
         } else if let Some(receiver) = msg.dest.as_ref().and_then(Address::uuid) {
             self.watch_unicast_receiver(receiver, cx);
         } else if !self.multicast_since_tick {

@@ -786,7 +786,10 @@ impl Protocol for FdSock2 {
                 self.on_view(cx);
                 self.pass_up(cx);
             }
-            (Dir::Down, Event::Membership(MembershipEvent::Leaves(_))) => self.pass_up(cx),
+            (
+                Dir::Down,
+                Event::Membership(MembershipEvent::Leaves(_) | MembershipEvent::LacksView(_)),
+            ) => self.pass_up(cx),
             (Dir::Down, Event::Failure(FailureEvent::Verify(list))) => {
                 // The verification layer above is probing these suspects. Check whether they still
                 // listen on a monitor port, so that it can stop waiting early if they do not.

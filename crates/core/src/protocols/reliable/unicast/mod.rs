@@ -311,6 +311,11 @@ impl Protocol for ReliableUnicast {
                 self.update_backpressure(v, cx);
                 self.resend_partly_sent(v, cx);
             }
+            (Dir::Down, Event::Membership(MembershipEvent::UnicastsRefused(peer))) => {
+                if let Some(connection) = self.receives.get_mut(peer) {
+                    connection.refused_up_to = Some(connection.window.received());
+                }
+            }
             (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
                 self.request_leave_confirmation(*peer, cx)
             }
@@ -351,6 +356,7 @@ impl Protocol for ReliableUnicast {
             Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }, reply) => {
                 reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }
+            Query::RefusedUpTo(peer, reply) => reply.send(self.receives.get(peer)?.refused_up_to?),
             Query::Unsent(reply) => reply.send(self.unsent()?),
             Query::Queued(filter, reply) => {
                 filter.answer(reply, self.backpressure.as_ref()?.queued(filter.dest?))

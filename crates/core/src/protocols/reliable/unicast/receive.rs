@@ -27,6 +27,8 @@ pub(super) struct ReceiveConnection {
     /// When the acknowledgement last advanced.
     pub(super) ack_advanced_at: Time,
     pub(super) conn_id: i16,
+    /// The reply to [`Query::RefusedUpTo`].
+    pub(super) refused_up_to: Option<i64>,
     /// Partly received synchronous messages.
     sync_arrivals: SyncArrivalTracker,
     /// Whether the current batch contained a synchronous message.
