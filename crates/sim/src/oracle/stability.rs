@@ -2,7 +2,8 @@
 //!
 //! The simulator detects a premature purge during the run, and records it as `PurgedTooEarly`.
 
-use super::{Invariant, Violation, tally};
+use super::faults::{FaultKind, Faults};
+use super::{Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::transcript;
@@ -69,7 +70,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 }
 
 /// Checks that a member that retains twice `STABLE.max_bytes` soon purges messages. It applies to
-/// runs whose only faults are departures.
+/// runs whose only faults are departures and blocked links. The time restarts when all links work again.
 ///
 /// A round needs the report of every member, so only the time counts in which all members of the
 /// view are running.
@@ -77,21 +78,33 @@ pub fn check(h: &History) -> Vec<Violation> {
 pub fn check_progress(h: &History, max_bytes: u64) -> Vec<Violation> {
     /// The limit in samples, which are one second apart.
     const MAX_SAMPLES: u32 = 12;
+    let faults = Faults::of(h);
+    let is_link_blocked = |at| {
+        let mut spans = faults.spans().iter();
+        spans.any(|span| span.kind == FaultKind::Partitioned && (span.from..span.to).contains(&at))
+    };
     let mut found = Vec::new();
     for incarnation in h.all_incarnations() {
         let mut samples = 0;
+        let mut was_blocked = false;
         for (index, entry) in h.entries_of(incarnation) {
             if let EventKind::Trace(Trace::Stability { .. }) = entry.event {
                 samples = 0;
             }
             let EventKind::Windows(windows) = &entry.event else { continue };
+            let is_blocked = is_link_blocked(entry.at);
+            if was_blocked && !is_blocked {
+                samples = 0;
+            }
+            was_blocked = is_blocked;
             let windows = windows.iter().filter(|window| window.kind == WindowKind::Multicast);
             let retained: u64 = windows.clone().map(|window| window.bytes).sum();
             let mut ends = windows.filter_map(|window| h.end_of(h.incarnation_of(window.peer)?));
             if retained >= 2 * max_bytes && ends.all(|end| end > index) {
                 samples += 1;
             }
-            if tally::violates(Invariant::TimelyStability, samples <= MAX_SAMPLES, None) {
+            let exemption = is_blocked.then_some(Exemption::DeadlinesDuringFaults);
+            if tally::violates(Invariant::TimelyStability, samples <= MAX_SAMPLES, exemption) {
                 let name = h.name(incarnation);
                 let text = format!(
                     "{name} retains {retained} bytes at {}, after {samples} s without stability",
@@ -109,6 +122,7 @@ pub fn check_progress(h: &History, max_bytes: u64) -> Vec<Violation> {
 mod tests {
     use super::super::fixtures::*;
     use super::*;
+    use crate::network::Host;
     use rgroups_core::stack::query::WindowGauge;
 
     fn found(h: &History) -> Vec<Invariant> {
@@ -182,5 +196,16 @@ mod tests {
         }
         assert_eq!(names(&check_progress(&h, 1_000)), [Invariant::TimelyStability]);
         assert_eq!(check_progress(&h, 1_001), []);
+
+        let mut h = three_members_in_one_view();
+        for blocked in [vec![(Host(0), Host(1))], Vec::new()] {
+            let at = now(&h);
+            push_at(&mut h, at, None, EventKind::Partitioned(blocked.into()));
+            for _ in 0..13 {
+                assert_eq!(check_progress(&h, 1_000), []);
+                push(&mut h, A, EventKind::Windows(vec![window]));
+            }
+        }
+        assert_eq!(names(&check_progress(&h, 1_000)), [Invariant::TimelyStability]);
     }
 }

@@ -134,13 +134,7 @@ fn run_and_check(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) 
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c, &cluster));
         violations.extend(at_rest);
-        // A small MTU stalls a member's connections, so its multicasts cannot become stable.
-        let has_stalled_member =
-            c.schedule.iter().any(|(_, action)| matches!(action, Action::SmallMtu(..)));
-        if c.run_spec.profile == Profile::Restarts
-            && c.stack_params.windows.is_none()
-            && !has_stalled_member
-        {
+        if c.run_spec.profile == Profile::Restarts && c.stack_params.windows.is_none() {
             let max_bytes = c.stack_params.stable_max_bytes;
             violations.extend(oracle::stability::check_progress(cluster.history(), max_bytes));
         }
