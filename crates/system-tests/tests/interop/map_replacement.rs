@@ -139,7 +139,12 @@ fn member_that_joins_between_the_fragments_of_an_update_gets_it() {
         java.request("finishLargePut");
         let end = Instant::now() + TIMEOUT;
         while rust.get("large").is_none() {
-            assert!(Instant::now() < end, "the entry is lost on {}", world.stack);
+            assert!(
+                Instant::now() < end,
+                "the entry is lost on {}; the Java member has {} entries",
+                world.stack,
+                java_entries(&java).len()
+            );
             thread::sleep(Duration::from_millis(20));
         }
     }

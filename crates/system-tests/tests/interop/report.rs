@@ -92,6 +92,11 @@ const FORWARDED_EARLY: (&str, &str) =
 /// its sender. It also does so between two Java members.
 const LATE_ACK: (&str, &str) = ("JGRP000293", "an acknowledgement from a departed member");
 
+/// Java's GMS logs this warning if the view without it arrives just after the response to its leave request:
+/// `Leaver.leave` clears its flag before the member stops accepting views.
+const VIEW_AFTER_LEAVE: (&str, &str) =
+    ("not member of view", "a leaver received the view that removes it");
+
 /// The Java exception for a read from a stream that was closed concurrently.
 const STREAM_CLOSED: &str = "java.io.IOException: Stream closed";
 
@@ -109,6 +114,11 @@ fn is_late_ack(lines: &[String], index: usize) -> bool {
         (Some(sender), Some(view)) => !view.split([' ', ',']).any(|member| member == sender),
         _ => false,
     }
+}
+
+/// Returns whether `lines[index]` is a [`VIEW_AFTER_LEAVE`] at the very end of a leave.
+fn is_view_after_leave(lines: &[String], index: usize) -> bool {
+    lines[index].contains(VIEW_AFTER_LEAVE.0) && lines.get(index + 1).is_some_and(|l| l == "left")
 }
 
 /// Counts the warnings by kind. Panics on an unexpected error, warning or exception.
@@ -131,6 +141,7 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
             let known = KNOWN_WARNINGS.iter().find(|k| !error && line.contains(k.0));
             let known = known.or(Some(&FORWARDED_EARLY).filter(|k| java && line.contains(k.0)));
             let known = known.or(is_late_ack(&lines, i).then_some(&LATE_ACK));
+            let known = known.or(is_view_after_leave(&lines, i).then_some(&VIEW_AFTER_LEAVE));
             let kind = closing.map(|k| k.2).or(known.map(|k| k.1)).unwrap_or_else(|| {
                 let around = &lines[i.saturating_sub(5)..lines.len().min(i + 20)];
                 panic!("{} logged:\n{line}\namong\n{}", p.name, around.join("\n"))
@@ -152,4 +163,12 @@ fn only_a_departed_member_may_acknowledge_late() {
     assert!(accepts("view 6 J2", ""));
     assert!(!accepts("view 5 J1,J2", ""));
     assert!(!accepts("view 4 R1,J1,J2", "view 5 J1,J2"));
+}
+
+#[test]
+fn only_a_leaver_may_receive_a_view_without_itself() {
+    let warning = "WARNING J2: not member of view [J1|89]; discarding it";
+    let accepts = |next: &str| is_view_after_leave(&[warning, next].map(String::from), 0);
+    assert!(accepts("left"));
+    assert!(!accepts("done tally"));
 }
