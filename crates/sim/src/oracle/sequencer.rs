@@ -165,7 +165,8 @@ fn difference(
 }
 
 /// [`Invariant::TimelyFailover`]: a send that overlaps a sequencer change ends within the combined
-/// bounds of a view change, tail repair and delivery. Each further fault restarts the period.
+/// bounds of a view change, tail repair and delivery. Each further fault restarts the period. A send
+/// that waits behind an earlier one of its member has the bound of a delivery from the end of that one.
 fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
@@ -178,7 +179,9 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
             continue;
         }
         let end = h.departure_of(incarnation).map_or(Time(u64::MAX), |i| h.entries[i].at);
+        let mut last_end = Time(0);
         for (m, from, to) in sends(h, incarnation) {
+            let previous_end = std::mem::replace(&mut last_end, to);
             let deadline = faults.deadline(from, None, allowed);
             let since = Time(from.0.saturating_sub(bounds.merge().as_nanos() as u64));
             let overlaps = sequencer_changes.iter().any(|t| *t >= from && *t <= deadline);
@@ -186,7 +189,10 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
                 continue;
             }
             let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
-            let exemption = slow_reader.then_some(Exemption::Backpressure);
+            let follows_backlog = to > deadline
+                && (from..=to).contains(&previous_end)
+                && to.since(previous_end) <= bounds.delivery(true);
+            let exemption = (slow_reader || follows_backlog).then_some(Exemption::Backpressure);
             if tally::violates(Invariant::TimelyFailover, to <= deadline, exemption) {
                 let why = format!("sent at {from}, delayed by a sequencer change until {to}");
                 found.push(delivery::violation(h, Invariant::TimelyFailover, incarnation, m, &why));
@@ -332,6 +338,28 @@ mod tests {
     fn send_delayed_by_sequencer_change_violates_timely_failover() {
         assert!(send_ending_after(20, |_| ()).is_empty());
         assert_eq!(send_ending_after(40, |_| ()), [Invariant::TimelyFailover]);
+    }
+
+    #[test]
+    fn backlog_may_outlast_a_sequencer_change_only_while_it_advances() {
+        let steady: Vec<u64> = (20..=40).collect();
+        for (ends, violations) in [(&steady[..], 0), (&[20, 60], 1), (&[40, 41], 1)] {
+            let mut h = three_members_in_one_view();
+            push(&mut h, A, EventKind::Died { power_off: false });
+            let mut backlog = Vec::new();
+            for seconds in ends {
+                backlog.push((send(&mut h, B, None), Duration::from_secs(*seconds)));
+                h.entries.pop();
+            }
+            install(&mut h, B, 4, B, &[B, C]);
+            let start = now(&h);
+            for (m, delay) in backlog {
+                push_at(&mut h, start + delay, Some(B), EventKind::Resolved(m, OpResult::Sent));
+            }
+            let end = start + Duration::from_secs(120);
+            push_at(&mut h, end, Some(B), EventKind::ConsumptionRate(None));
+            assert_eq!(check(&h, &conditions()).len(), violations, "{ends:?}");
+        }
     }
 
     #[test]
