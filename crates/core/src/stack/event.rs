@@ -487,9 +487,10 @@ pub enum Purpose {
     Join,
     /// MERGE3 is announcing the installed view.
     Merge,
-    /// The transport is resolving physical addresses, an observer is looking for members, or GMS
-    /// asks a successor whether it has joined.
+    /// The transport is resolving physical addresses, or an observer is looking for members.
     Addresses,
+    /// GMS asks the wanted members, by unicast, whether they are alive and have joined.
+    Probe,
 }
 
 /// A member that discovery found.

@@ -59,6 +59,10 @@ pub enum Mark {
     JoinerOfPredecessorAnswered,
     /// The leader of a merge leaves while it waits for a response, and tells the representatives.
     LeavingLeaderCancelsMerge,
+    /// The leader of a merge, or a representative, has not answered the probes of the other.
+    MergePeerFailed,
+    /// A coordinator does not wait for a member that has not acknowledged an earlier view in time.
+    OverdueMemberNotAwaited,
     /// A coordinator announces a joiner that it knows only from its predecessor's pending view.
     JoinerOfPendingViewInherited,
     /// The join request of a removed member is challenged instead of granted.

@@ -100,8 +100,8 @@ pub enum Query<'a> {
     MergeImminent(Time, &'a Reply<bool>),
     /// The current suspicions (failure detection).
     Suspects(&'a Reply<Vec<Suspicion>>),
-    /// Whether this member cannot succeed the coordinator, because it has requested to leave or lacks a view (GMS).
-    IsPassedOver(Uuid, &'a Reply<bool>),
+    /// Whether the given member stays in the view, and is not known to lack it (GMS).
+    CanCoordinate(Uuid, &'a Reply<bool>),
     /// The progress of the stability protocol (STABLE).
     Stability(&'a Reply<StabilityGauge>),
     /// The fragment size in bytes, which is the credit that a large message needs to start

@@ -356,6 +356,25 @@ pub(crate) mod fixtures {
         push(h, at, EventKind::Delivered { message: m, from, multicast });
     }
 
+    /// The sequencer A crashes, and the pending sends of B return after these numbers of seconds.
+    pub(crate) fn backlog_across_a_sequencer_change(ends: &[u64]) -> History {
+        let mut h = three_members_in_one_view();
+        push(&mut h, A, EventKind::Died { power_off: false });
+        let mut backlog = Vec::new();
+        for seconds in ends {
+            backlog.push((send(&mut h, B, None), Duration::from_secs(*seconds)));
+            h.entries.pop();
+        }
+        install(&mut h, B, 4, B, &[B, C]);
+        let start = now(&h);
+        for (m, delay) in backlog {
+            push_at(&mut h, start + delay, Some(B), EventKind::Resolved(m, OpResult::Sent));
+        }
+        let end = start + Duration::from_secs(120);
+        push_at(&mut h, end, Some(B), EventKind::ConsumptionRate(None));
+        h
+    }
+
     /// Returns the violated invariants.
     pub(crate) fn names(found: &[super::Violation]) -> Vec<Invariant> {
         let mut names: Vec<Invariant> = found.iter().map(|v| v.invariant).collect();

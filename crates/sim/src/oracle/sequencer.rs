@@ -165,8 +165,9 @@ fn difference(
 }
 
 /// [`Invariant::TimelyFailover`]: a send that overlaps a sequencer change ends within the combined
-/// bounds of a view change, tail repair and delivery. Each further fault restarts the period. A send
-/// that waits behind an earlier one of its member has the bound of a delivery from the end of that one.
+/// bounds of a view change, tail repair and delivery. Each further fault restarts the period. On a
+/// slow link, a send that waits behind an earlier one of its member has the bound of a delivery from the
+/// end of that one.
 fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
@@ -189,10 +190,12 @@ fn delayed_sends(h: &History, c: &Conditions) -> Vec<Violation> {
                 continue;
             }
             let slow_reader = slow_reads.iter().any(|(f, t)| *f <= deadline && *t >= since);
-            let follows_backlog = to > deadline
+            let follows_backlog = !bounds.backlog.is_zero()
+                && to > deadline
                 && (from..=to).contains(&previous_end)
                 && to.since(previous_end) <= bounds.delivery(true);
-            let exemption = (slow_reader || follows_backlog).then_some(Exemption::Backpressure);
+            let exemption = slow_reader.then_some(Exemption::Backpressure);
+            let exemption = exemption.or(follows_backlog.then_some(Exemption::SlowLinks));
             if tally::violates(Invariant::TimelyFailover, to <= deadline, exemption) {
                 let why = format!("sent at {from}, delayed by a sequencer change until {to}");
                 found.push(delivery::violation(h, Invariant::TimelyFailover, incarnation, m, &why));
@@ -344,21 +347,10 @@ mod tests {
     fn backlog_may_outlast_a_sequencer_change_only_while_it_advances() {
         let steady: Vec<u64> = (20..=40).collect();
         for (ends, violations) in [(&steady[..], 0), (&[20, 60], 1), (&[40, 41], 1)] {
-            let mut h = three_members_in_one_view();
-            push(&mut h, A, EventKind::Died { power_off: false });
-            let mut backlog = Vec::new();
-            for seconds in ends {
-                backlog.push((send(&mut h, B, None), Duration::from_secs(*seconds)));
-                h.entries.pop();
-            }
-            install(&mut h, B, 4, B, &[B, C]);
-            let start = now(&h);
-            for (m, delay) in backlog {
-                push_at(&mut h, start + delay, Some(B), EventKind::Resolved(m, OpResult::Sent));
-            }
-            let end = start + Duration::from_secs(120);
-            push_at(&mut h, end, Some(B), EventKind::ConsumptionRate(None));
-            assert_eq!(check(&h, &conditions()).len(), violations, "{ends:?}");
+            let h = backlog_across_a_sequencer_change(ends);
+            let mut slow_link = conditions();
+            slow_link.bounds.as_mut().unwrap().backlog = Duration::from_secs(1);
+            assert_eq!(check(&h, &slow_link).len(), violations, "{ends:?}");
         }
     }
 

@@ -10,6 +10,7 @@ use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
 use rgroups_sim::cluster::{Consumption, StateTransferResult, transport_addresses};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -31,6 +32,16 @@ fn ordered(plan: StackPlan) -> StackPlan {
 
 fn group(seed: u64, plan: StackPlan, names: &[&str]) -> Cluster {
     let mut c = Cluster::new(Settings::new(seed, plan));
+    c.form(names);
+    c.run_for(SECOND);
+    c
+}
+
+/// Returns a group on UDP for an even `seed`, and on TCP for an odd one. It has a cluster key.
+fn keyed_group(seed: u64, configure: impl Fn(StackPlan) -> StackPlan, names: &[&str]) -> Cluster {
+    let plans = [StackPlan::udp(), StackPlan::tcp(transport_addresses(4))];
+    let plan = configure(plans[seed as usize % 2].clone());
+    let mut c = Cluster::new(Settings { cluster_key: true, ..Settings::new(seed, plan) });
     c.form(names);
     c.run_for(SECOND);
     c
@@ -396,15 +407,13 @@ fn joiner_without_join_response_gets_messages_since_failover() {
 /// The joiners precede the members that have the view, but cannot succeed the coordinator.
 #[test]
 fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
-    let plans = [StackPlan::udp(), StackPlan::tcp(transport_addresses(4))];
     let joiners: [&[&str]; 2] = [&["J"], &["I", "J"]];
     // With the longer list, heartbeats are sparse.
     let later: [&[&str]; 2] = [&["K"], &["K", "L", "M", "N", "O", "P", "Q", "R", "S"]];
     for seed in 0..32 {
-        let plan = plans[seed % 2].clone();
-        let plan = if seed < 16 { plan } else { plan.without("FD_ALL3") };
+        let configure = |plan: StackPlan| if seed < 16 { plan } else { plan.without("FD_ALL3") };
         let (joiners, later) = (joiners[seed / 2 % 2], later[seed / 4 % 2]);
-        let mut c = group(seed as u64, plan, &["A"]);
+        let mut c = keyed_group(seed as u64, configure, &["A"]);
         for name in joiners {
             c.start(name);
             drop_messages(&mut c, Some("A"), name, "GMS", "JOIN_RSP");
@@ -425,11 +434,108 @@ fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
         let has_all = |c: &Cluster, name: &str| {
             c.view(name).is_some_and(|view| view.members.len() == survivors.len())
         };
-        let has_recovered = c.run_until(10 * SECOND, |c| survivors.iter().all(|m| has_all(c, m)));
+        let has_recovered = c.run_until(8 * SECOND, |c| survivors.iter().all(|m| has_all(c, m)));
         assert!(has_recovered, "seed {seed}");
         c.run_for(SECOND);
         for name in joiners {
             assert!(delivered(&c, name).contains(&earlier), "seed {seed}: {name}");
+        }
+    }
+}
+
+fn has_merged(c: &Cluster, name: &str) -> bool {
+    events(c, name).any(|event| matches!(event, EventKind::View(view) if view.is_merge()))
+}
+
+/// K passes over J, and gives its view the number of one that only L has.
+#[test]
+fn member_that_passes_over_the_successor_may_have_missed_a_view() {
+    for seed in 0..4 {
+        let mut c = keyed_group(seed, |plan| plan, &["A"]);
+        c.start("J");
+        drop_messages(&mut c, Some("A"), "J", "GMS", "JOIN_RSP");
+        await_view_size(&mut c, &["A"], 2);
+        for (name, size) in [("K", 3), ("L", 4), ("M", 5)] {
+            c.start(name);
+            await_view_size(&mut c, &["K", name], size);
+        }
+        drop_messages(&mut c, Some("A"), "K", "GMS", "VIEW");
+        c.leave("M");
+        await_view_size(&mut c, &["L"], 4);
+        c.crash("A");
+
+        await_view_size(&mut c, &["J", "K", "L"], 3);
+        assert!(!has_merged(&c, "L"), "seed {seed}");
+    }
+}
+
+/// The response arrives after K has passed over J, while K verifies its suspicion of A.
+#[test]
+fn successor_whose_join_response_is_late_still_takes_over() {
+    for seed in [0, 2] {
+        let verifies_slowly = |plan: StackPlan| plan.with("VERIFY_SUSPECT2", "timeout", "10000");
+        let mut c = keyed_group(seed, verifies_slowly, &["A"]);
+        c.start("J");
+        let (from, to) = (c.host("A"), c.host("J"));
+        let response = Pattern { from, to, ..Pattern::of_kind("GMS", "JOIN_RSP") };
+        c.add_rule(Rule::new(response, Action::Delay(14 * SECOND), None));
+        await_view_size(&mut c, &["A"], 2);
+        c.start("K");
+        await_view_size(&mut c, &["K"], 3);
+        c.power_off("A");
+
+        await_view_size(&mut c, &["J", "K"], 2);
+        let coordinator = c.view("K").unwrap().coordinator();
+        assert_eq!(c.history().name_of(coordinator), "J", "seed {seed}");
+        assert!(!has_merged(&c, "K"), "seed {seed}");
+    }
+}
+
+/// X was cut off, and fails again when its merge begins. It leads that merge with some seeds.
+#[test]
+fn join_waits_at_most_three_seconds_for_a_merge_whose_peer_has_failed() {
+    let has_started =
+        |event: &EventKind| matches!(event, EventKind::Trace(Trace::Merge { step: "started" }));
+    let mut failed_leaders = 0;
+    for seed in 0..16 {
+        let mut c = keyed_group(seed, |plan| plan, &["A", "B", "X"]);
+        c.partition(&[&["A", "B"], &["X"]]);
+        await_view_size(&mut c, &["A", "B"], 2);
+        await_view_size(&mut c, &["X"], 1);
+        // The merge must last long enough for the test to intervene.
+        c.set_links(Link { delay: SHORT_DELAY, ..Link::lan() });
+        c.heal();
+        let leads = |c: &Cluster, name| events(c, name).any(has_started);
+        assert!(c.run_until(60 * SECOND, |c| leads(c, "A") || leads(c, "X")));
+        failed_leaders += u32::from(leads(&c, "X"));
+        c.freeze("X");
+        c.run_for(2 * SHORT_DELAY);
+
+        c.start("J");
+        assert!(c.run_until(3 * SECOND, |c| c.view("J").is_some()), "seed {seed}");
+        c.resume("X");
+        await_view_size(&mut c, &["A", "B", "J", "X"], 4);
+    }
+    assert!((1..16).contains(&failed_leaders));
+}
+
+#[test]
+fn frozen_member_delays_only_one_of_several_joins() {
+    for seed in 0..2 {
+        let mut c = keyed_group(seed, |plan| plan, &["A", "B", "X"]);
+        let time_to_join = |c: &mut Cluster, name: &str| {
+            let start = c.now();
+            c.start(name);
+            assert!(c.run_until(10 * SECOND, |c| c.view(name).is_some()));
+            c.now().since(start)
+        };
+        // The second round shows that a member is awaited again once it has caught up.
+        for joiners in [["C", "D", "E", "F"], ["G", "H", "I", "J"]] {
+            c.freeze("X");
+            let is_delayed = joiners.map(|name| time_to_join(&mut c, name) > SECOND);
+            assert_eq!(is_delayed, [false, true, false, false], "seed {seed}");
+            c.resume("X");
+            c.run_for(3 * SECOND);
         }
     }
 }

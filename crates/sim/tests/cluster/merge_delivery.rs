@@ -12,6 +12,7 @@ use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
 use rgroups_sim::cluster::{Consumption, StatePolicy};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::marks::{self, LayerMark, Mark};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 use std::collections::BTreeSet;
@@ -688,9 +689,9 @@ fn message_ordered_before_a_join_is_no_lost_sequencer_tail() {
 /// B refuses the fragments that arrive while it has excluded A. A lost one arrives once the merge has begun.
 #[test]
 fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
-    // The fragments of the message have the seqnos 2 to 6.
-    for lost_seqno in 2..6 {
-        let mut c = Cluster::new(Settings::new(1, with_small_limits(StackPlan::udp())));
+    let run = |lost_seqno| {
+        let plan = with_small_limits(StackPlan::udp());
+        let mut c = Cluster::new(Settings { cluster_key: true, ..Settings::new(1, plan) });
         c.form(&["A", "B"]);
         c.block_link("A", "B");
         await_members(&mut c, "B", 1);
@@ -706,5 +707,8 @@ fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
         await_members(&mut c, "B", 2);
         c.run_for(10 * SECOND);
         assert_eq!(reassembly_bytes(&c, "B"), 0, "seqno {lost_seqno}");
-    }
+    };
+    // Each of A's first unicasts is lost in turn, so the test need not know the seqnos of the fragments.
+    let ((), reached) = marks::collect(|| (1..10).for_each(run));
+    assert!(reached.contains(&Mark::Layer(LayerMark::FragmentBehindRefusedUnicasts)));
 }

@@ -207,7 +207,7 @@ const MEMBERSHIP: &[Behaviour] = &[
         Full(&[
             "request_during_ack_round_is_not_lost",
             "joiners_during_ack_round_share_next_view",
-            "merge_times_out_after_leader_crash",
+            "merge_times_out_if_its_leader_never_concludes",
         ]),
     ),
     row(

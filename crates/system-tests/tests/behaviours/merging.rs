@@ -32,7 +32,8 @@ pub(crate) const MERGE: &[Behaviour] = &[
         "no member is left waiting if a merge loses its leader, is cancelled or collides with \
          another",
         Full(&[
-            "merge_times_out_after_leader_crash",
+            "merge_times_out_if_its_leader_never_concludes",
+            "join_waits_at_most_three_seconds_for_a_merge_whose_peer_has_failed",
             "merge_omits_unresponsive_members",
             "cancellation_requires_merge_id_and_leader",
             "concurrent_merge_is_rejected",

@@ -118,8 +118,13 @@ impl Discovery {
             self.request(Recipient::Member(source), wanted, false, cx);
         }
         for member in direct {
-            self.request(Recipient::Member(member), Some(&[member]), false, cx);
+            self.ask_directly(member, cx);
         }
+    }
+
+    /// Requests the record of `member` from that member.
+    pub(super) fn ask_directly(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        self.request(Recipient::Member(member), Some(&[member]), false, cx);
     }
 
     /// Sends a request. `wanted` restricts it to the given members, and `initial` marks the request

@@ -226,7 +226,7 @@ impl Discovery {
 
     /// Sends discovery requests and starts collecting responses for `purpose`.
     fn find(&mut self, purpose: Purpose, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
-        if let Some(lookups) = &mut self.lookups {
+        if let Some(lookups) = self.lookups.as_mut().filter(|_| purpose != Purpose::Probe) {
             lookups.refresh(self.id, cx);
             // An address in the last result may belong to another deployment by now.
             if purpose == Purpose::Merge {
@@ -238,6 +238,11 @@ impl Discovery {
             Purpose::Join => return self.start_search(wanted, cx),
             Purpose::Merge => self.ask_seeds(wanted.as_deref(), cx),
             Purpose::Addresses => self.ask_for(wanted.as_deref(), cx),
+            Purpose::Probe => {
+                for member in wanted.unwrap_or_default() {
+                    self.ask_directly(member, cx);
+                }
+            }
         }
         self.report_until.insert(purpose, cx.now + self.common.join_wait);
     }
@@ -296,7 +301,7 @@ impl Discovery {
         }
         let now = cx.now;
         self.report_until.retain(|_, until| *until > now);
-        for purpose in [Purpose::Merge, Purpose::Addresses] {
+        for purpose in [Purpose::Merge, Purpose::Addresses, Purpose::Probe] {
             let is_reported = if purpose == Purpose::Merge && !found.first_hand {
                 // A referral needs no request.
                 found.coordinator && cx.group().coordinator().is_some_and(|own| own != member)

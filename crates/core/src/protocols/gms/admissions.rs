@@ -37,23 +37,16 @@ impl Admissions {
         if !joiners.is_empty()
             && let Some(digest) = digest()
         {
-            self.push(Admission { joiners, previous: previous.id.id, view: view.id.id, digest });
+            if self.0.len() == MAX_VIEWS {
+                self.0.pop_front();
+            }
+            self.0.push_back(Admission {
+                joiners,
+                previous: previous.id.id,
+                view: view.id.id,
+                digest,
+            });
         }
-    }
-
-    /// Records the `joiners` that this member has [passed over](super::successor_check). No member with
-    /// a view was admitted before them, so they need all multicasts.
-    pub(super) fn record_passed_over(&mut self, joiners: Vec<Uuid>) {
-        if !joiners.is_empty() {
-            self.push(Admission { joiners, previous: 0, view: 0, digest: Digest::default() });
-        }
-    }
-
-    fn push(&mut self, admission: Admission) {
-        if self.0.len() == MAX_VIEWS {
-            self.0.pop_front();
-        }
-        self.0.push_back(admission);
     }
 
     /// Returns the digest of the view that added `joiner`.

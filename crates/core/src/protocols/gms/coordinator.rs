@@ -231,7 +231,10 @@ impl Gms {
             for m in may_repeat_join.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
             }
-            self.admissions.record_passed_over(self.requests.viewless.iter().copied().collect());
+            // No member with a view was admitted before these, so they need all multicasts.
+            for m in &self.requests.viewless {
+                self.joiner_digests.insert(*m, Arc::default());
+            }
         }
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
@@ -291,6 +294,8 @@ impl Gms {
         // A synchronous view change holds back reliable multicasts until its view is installed.
         if is_synchronous(&view) || self.pending.as_ref().is_some_and(|p| p.is_synchronous()) {
             announcement.wire.flags |= Flags::NO_RELIABILITY;
+            // Only the members that the round waits for get a retransmission.
+            self.overdue.clear();
         }
         if !receivers.is_empty() {
             cx.send_down(announcement);
@@ -306,6 +311,8 @@ impl Gms {
     /// Starts waiting for the members in `missing` to acknowledge the announced view.
     fn collect_acks(&mut self, view: ViewId, mut missing: BTreeSet<Uuid>, cx: &mut Cx<'_>) {
         missing.retain(|m| !self.requests.is_departing(*m));
+        cx.mark_if(Mark::OverdueMemberNotAwaited, || !missing.is_disjoint(&self.overdue));
+        missing.retain(|m| !self.overdue.contains(m));
         let wait = self.config.view_ack_collection_timeout;
         let resend_after = wait / FIRST_RESEND_DIVISOR;
         cx.arm(ACKS, cx.now + resend_after);
@@ -326,13 +333,16 @@ impl Gms {
         for extension in ack.headers.extensions() {
             match extension {
                 wire::Extension::AcknowledgedView { view } => {
-                    is_current = self.acks.as_ref().is_none_or(|round| *view >= round.view.id);
+                    let awaited = self.acks.as_ref().map(|round| round.view);
+                    let current = awaited.or(self.latest_view().map(|latest| latest.id));
+                    is_current = current.is_none_or(|current| *view >= current.id);
                 }
                 wire::Extension::SentBeforeViews(sent) => self.admissions.correct(src, sent),
                 _ => {}
             }
         }
         if is_current {
+            self.overdue.remove(&src);
             self.stop_awaiting_ack(src, cx);
         }
     }
@@ -372,6 +382,7 @@ impl Gms {
         let is_pending =
             self.pending.as_ref().is_some_and(|p| p.is_synchronous() && p.view().id == round.view);
         if cx.now >= round.give_up_at && !is_pending {
+            self.overdue.append(&mut round.missing);
             return self.end_round(cx);
         }
         round.resend_after = (round.resend_after * 2).min(self.config.view_ack_collection_timeout);

@@ -49,7 +49,7 @@ impl Gms {
         if self.is_missed_predecessor_view(src, &announced, cx.local()) {
             return self.reannounce_with_higher_number(id.id, cx);
         }
-        if id.id <= current.id.id && !self.replaces_pending(&announced) {
+        if id.id <= current.id.id && !self.replaces_pending(&announced, cx.local()) {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
                 cx.mark(Mark::RetransmittedViewAcknowledged);
@@ -193,6 +193,8 @@ impl Gms {
                 self.admissions = Admissions::default();
             }
         }
+        // A merge has just heard from all its members.
+        self.overdue.retain(|m| view.contains(*m) && !view.is_merge());
         self.view_retransmitted = false;
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));

@@ -3,13 +3,14 @@
 //! representative installs it in its own partition ([`super::subgroup`]), because only those
 //! members accept its multicasts.
 //!
-//! A partition that does not respond is left out and merged in a later round. Every participant has
-//! its own timeout, so a leader that crashes blocks no other member.
+//! A partition that does not respond is left out and merged in a later round. The participants
+//! [probe](super::merge_probes) each other, and each has its own timeout.
 //!
 //! The *merge leader* is the representative that runs the merge.
 
 use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;
+use super::merge_probes::MergeProbes;
 use super::subgroup::Contribution;
 use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
@@ -33,6 +34,17 @@ pub(super) struct MergeState {
     pub(super) lead: Option<MergeLeader>,
     /// When the merge is cancelled.
     pub(super) give_up_at: Time,
+    pub(super) probes: MergeProbes,
+}
+
+impl MergeState {
+    /// Returns the members of other partitions for which the `local` member waits.
+    pub(super) fn awaited_peers(&self, local: Uuid) -> Vec<Uuid> {
+        match &self.lead {
+            Some(lead) => lead.awaited.iter().copied().filter(|m| *m != local).collect(),
+            None => [self.leader].into(),
+        }
+    }
 }
 
 /// The responses that the merge leader has collected and still awaits.
@@ -239,7 +251,7 @@ impl Gms {
     }
 
     /// Cancels the merge if this member leads it, and is about to leave without all responses. The
-    /// representatives would otherwise admit no joiner and refuse other merges until their timeout.
+    /// representatives would otherwise admit no joiner and refuse other merges until their probes fail.
     pub(super) fn cancel_unfinished_merge(&mut self, cx: &mut Cx<'_>) {
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
         if lead.is_some_and(|lead| !lead.awaited.is_empty()) {
@@ -273,6 +285,7 @@ impl Gms {
         if due(leading.map(|l| l.until)) {
             self.conclude_merge(cx);
         }
+        self.probe_merge_peers(cx);
         self.arm_merge_timer(cx);
     }
 
@@ -280,7 +293,7 @@ impl Gms {
         let Some(m) = &self.merging else { return };
         let waits =
             [m.contribution.repeat_at(), m.contribution.until(), m.lead.as_ref().map(|l| l.until)];
-        let first = waits.into_iter().flatten().fold(m.give_up_at, Time::min);
+        let first = waits.into_iter().flatten().fold(m.give_up_at.min(m.probes.due), Time::min);
         cx.arm(MERGE, first);
     }
 

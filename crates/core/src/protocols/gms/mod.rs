@@ -16,7 +16,7 @@
 //! - [`successor_check`]: passing over a successor that has no view.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
-//! - [`merging`], [`merge_plan`], [`subgroup`]: merging partitions.
+//! - [`merging`], [`merge_plan`], [`merge_probes`], [`subgroup`]: merging partitions.
 //! - [`pending`]: views that wait for tail repair.
 //! - [`synchrony`]: view synchrony.
 //! - [`unrepaired`]: reporting view changes that tail repair does not cover.
@@ -37,6 +37,7 @@ mod leave_responses;
 mod leaving;
 mod member;
 mod merge_plan;
+mod merge_probes;
 mod merging;
 mod payload;
 mod pending;
@@ -203,6 +204,9 @@ pub struct Gms {
     merges: MergeHistory,
     /// Outstanding acknowledgements of the last view that this member announced.
     acks: Option<AckRound>,
+    /// The members that have let a round of acknowledgements time out, and have not caught up since.
+    /// Later rounds do not wait for them.
+    overdue: BTreeSet<Uuid>,
     /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
     joiner_digests: VecMap<Uuid, Arc<Digest>>,
     /// The same for the latest joiners of other coordinators.
@@ -475,10 +479,12 @@ impl Protocol for Gms {
             ) => self.found(members, cx),
             (
                 Dir::Up,
-                Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Addresses, members }),
+                Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Probe, members }),
             ) => {
-                self.on_discovery_responses(members, cx);
-                return Flow::Pass;
+                if let Some(merging) = &mut self.merging {
+                    merging.probes.record_responses(members);
+                }
+                self.on_successor_responses(members, cx);
             }
             (Dir::Up, Event::Failure(FailureEvent::SuccessorAwaited)) => {
                 self.schedule_successor_check(cx)
@@ -559,9 +565,7 @@ impl Protocol for Gms {
                 // This includes the instant of the installation, at which layers release held messages.
                 reply.send(*now <= self.merge_expected_until || self.pending_merge().is_some())
             }
-            Query::IsPassedOver(m, reply) => {
-                reply.send(self.requests.is_leaving(*m) || self.requests.viewless.contains(m))
-            }
+            Query::CanCoordinate(m, reply) => reply.send(self.requests.can_coordinate(*m)),
             Query::HoldCapacity { from, coming, total_buffered, reply } => {
                 reply.send(self.held.capacity(*from, *coming, *total_buffered))
             }
@@ -643,6 +647,7 @@ impl Protocol for Gms {
             check.empty(self.joiner_digests.len(), "digests of joiners");
             check.empty(self.deferred_joiners.len(), "deferred joiners");
             check.empty(self.requests.viewless.len(), "members without a view");
+            check.only_members(self.overdue.iter(), "members with overdue acknowledgements");
             check.empty(self.blockers.len(), "blockers of a view");
             check.empty(self.evictions.len(), "evictions");
         }

@@ -6,6 +6,7 @@
 use super::ancestry::with_origin;
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
+use super::merge_probes::MergeProbes;
 use super::merging::{MergeLeader, MergeState, share_addresses};
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
@@ -90,7 +91,8 @@ impl Gms {
             repeat_at: Some(cx.now + self.config.merge_timeout / REPEAT_DIVISOR),
             until: cx.now + self.config.merge_timeout / 2,
         };
-        self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at });
+        let probes = MergeProbes::new(self.config.merge_timeout, cx.now);
+        self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at, probes });
         self.arm_merge_timer(cx);
         if alone {
             self.contribution_complete(cx);

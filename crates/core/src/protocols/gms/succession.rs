@@ -7,16 +7,22 @@
 use super::payload::ViewAnnouncement;
 use super::requests::NextView;
 use super::{Gms, Role};
+use crate::types::capabilities::is_rgroups;
 use crate::{Cx, Uuid, VecMap, View};
 use alloc::vec::Vec;
 
 /// Returns whether `announced` was created by the successor of the creator of `ours`: it omits that
-/// creator, and its own creator is the first remaining member of `ours`. The successor may detect
-/// the failure before this member does.
-fn succeeds(announced: &ViewAnnouncement, ours: &View) -> bool {
+/// creator, and its own creator is the first remaining member of `ours`, or has
+/// [passed over](super::successor_check) the earlier ones. The successor may detect the failure
+/// before this member does.
+fn succeeds(announced: &ViewAnnouncement, ours: &View, local: Uuid) -> bool {
     let ViewAnnouncement::Full(view, _) = announced else { return false };
     let first = ours.members.iter().find(|m| view.contains(**m));
-    !view.contains(ours.id.creator) && first == Some(&view.id.creator)
+    let creator = view.id.creator;
+    // This member has a view, so it is not among those that were passed over.
+    let precedes_local = ours.members.iter().take_while(|m| **m != local).any(|m| *m == creator);
+    let may_pass_over = is_rgroups(creator) && precedes_local && !view.is_merge();
+    !view.contains(ours.id.creator) && (first == Some(&creator) || may_pass_over)
 }
 
 impl Gms {
@@ -24,13 +30,13 @@ impl Gms {
     /// that coordinator's pending view with the same number. The pending view must give way because
     /// it cannot complete: members that already wait for the successor's view will never install
     /// it.
-    pub(super) fn replaces_pending(&self, announced: &ViewAnnouncement) -> bool {
+    pub(super) fn replaces_pending(&self, announced: &ViewAnnouncement, local: Uuid) -> bool {
         let id = announced.id();
         let Some(waiting) = self.pending.as_ref().map(|p| p.view()) else { return false };
         let creator = waiting.id.creator;
         waiting.id.id == id.id
             && creator != id.creator
-            && (self.requests.is_departing(creator) || succeeds(announced, waiting))
+            && (self.requests.is_departing(creator) || succeeds(announced, waiting, local))
     }
 
     /// Sends the local view to `src` if `src` has succeeded a failed coordinator without receiving
@@ -44,7 +50,7 @@ impl Gms {
         cx: &mut Cx<'_>,
     ) {
         let Some(ours) = self.latest_view() else { return };
-        if announced.id().creator == src && succeeds(announced, ours) {
+        if announced.id().creator == src && succeeds(announced, ours, cx.local()) {
             self.send_full_view(src, None, cx);
         }
     }

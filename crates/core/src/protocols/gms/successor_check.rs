@@ -7,7 +7,9 @@
 //! stays in the view, and gets its response from the new coordinator.
 
 use super::{Gms, SUCCESSOR};
-use crate::{Cx, Dir, DiscoveryEvent, Found, Mark, MembershipEvent, Purpose, Query, Uuid};
+use crate::protocols::failure::{acting_coordinator, all_suspects};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Mark, MembershipEvent, Purpose, Uuid, VecMap};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The delay before the successor is asked, and between repetitions. With the preset timeouts, a
@@ -22,33 +24,37 @@ impl Gms {
 
     /// Returns the member that must take over, or `None` if the coordinator is neither suspected nor leaving.
     fn awaited_successor(&self, cx: &Cx<'_>) -> Option<Uuid> {
-        let view = self.view.as_deref()?;
-        let suspects = cx.ask_all_below(|reply| Query::Suspects(reply)).concat();
-        let can_coordinate =
-            |m: &Uuid| self.requests.can_coordinate(*m) && !suspects.iter().any(|s| s.member == *m);
-        view.members.iter().copied().find(can_coordinate).filter(|m| *m != view.coordinator())
+        let coordinator = self.view.as_deref()?.coordinator();
+        let suspects = all_suspects(&VecMap::new(), cx);
+        let acting = acting_coordinator(&suspects, |m| self.requests.can_coordinate(m), cx);
+        (acting != coordinator).then_some(acting)
     }
 
-    /// Asks the successor whether it has joined, for as long as the coordinator has to be replaced.
+    /// Asks the successor whether it has joined, for as long as the coordinator has to be replaced. The
+    /// members that were passed over are asked too, because their join responses may still arrive.
     pub(super) fn check_successor(&mut self, cx: &mut Cx<'_>) {
         let Some(successor) = self.awaited_successor(cx) else {
             self.requests.viewless.clear();
             return;
         };
         cx.arm(SUCCESSOR, cx.now + CHECK_INTERVAL);
+        let mut wanted: Vec<Uuid> = self.requests.viewless.iter().copied().collect();
         if successor != cx.local() {
-            let wanted = Some([successor].into());
-            cx.raise(
-                Dir::Down,
-                DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted },
-            );
+            wanted.push(successor);
+        }
+        if !wanted.is_empty() {
+            let wanted = Some(wanted);
+            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Probe, wanted });
         }
     }
 
-    /// Passes over the successor if one of the discovery `responses` is its own, and says that it has not joined.
-    pub(super) fn on_discovery_responses(&mut self, responses: &[Found], cx: &mut Cx<'_>) {
-        for response in responses.iter().filter(|r| r.first_hand && !r.server) {
-            if self.awaited_successor(cx) == Some(response.member) {
+    /// Passes over the successor if it responds that it has not joined. A member that has joined
+    /// since it was passed over gets its place back.
+    pub(super) fn on_successor_responses(&mut self, responses: &[Found], cx: &mut Cx<'_>) {
+        for response in responses.iter().filter(|response| response.first_hand) {
+            if response.server {
+                self.requests.viewless.remove(&response.member);
+            } else if self.awaited_successor(cx) == Some(response.member) {
                 cx.mark(Mark::SuccessorLacksView);
                 self.requests.viewless.insert(response.member);
                 cx.raise(Dir::Down, MembershipEvent::LacksView(response.member));

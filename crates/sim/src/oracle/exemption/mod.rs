@@ -76,6 +76,8 @@ exemptions! {
     GroupWithoutSeed = "group-without-a-seed",
     /// Flow control delayed the message.
     Backpressure = "backpressure",
+    /// A send waited for the transmission of earlier ones on a link with a finite rate.
+    SlowLinks = "slow-links",
     /// A paused process cannot notice that a timeout has expired.
     PausedProcess = "paused-process",
     /// A fault kept a live member from responding while a suspicion of it was being verified.

@@ -33,7 +33,7 @@ mod tests;
 
 pub use announced::FdSockConfig;
 
-use super::report_suspects;
+use super::{acting_coordinator, all_suspects, can_coordinate, report_suspects};
 use crate::AppEvent;
 use crate::stack::app::NetworkNotice;
 use crate::stack::net::Listener;
@@ -507,9 +507,11 @@ impl FdSock2 {
     /// The coordinator may have crashed with no member watching it: its left neighbour may be dead
     /// too, or the accuser may have a view without it that did not reach this member.
     fn probe_acting_coordinator(&mut self, accuser: Uuid, cx: &mut Cx<'_>) {
-        let group = cx.group();
-        let acting = group.members().iter().find(|m| !self.suspects.contains_key(m)).copied();
-        let Some(acting) = acting.filter(|m| *m != group.local && *m != accuser) else { return };
+        let suspects = all_suspects(&self.suspects, cx);
+        let acting = acting_coordinator(&suspects, |m| can_coordinate(m, cx), cx);
+        if acting == cx.local() || acting == accuser {
+            return;
+        }
         let known = self.searches.iter().any(|s| s.member == acting) || self.is_watched(acting);
         if !known && !self.leaving {
             self.search(acting, ScanPurpose::Coordinator, cx);

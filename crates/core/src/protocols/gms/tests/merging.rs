@@ -106,7 +106,7 @@ fn merge_omits_unresponsive_members() {
 }
 
 #[test]
-fn merge_times_out_after_leader_crash() {
+fn merge_times_out_if_its_leader_never_concludes() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };
     c.at(3)

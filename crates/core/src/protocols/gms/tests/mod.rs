@@ -59,13 +59,19 @@ impl Protocol for StubLayer {
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
-        if let (
-            Dir::Down,
-            Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, .. }),
-        ) = (dir, ev)
+        if let (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose, wanted })) =
+            (dir, ev)
         {
-            let members = self.discovery_results.lock().unwrap().clone();
-            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
+            let members = match purpose {
+                Purpose::Join => self.discovery_results.lock().unwrap().clone(),
+                // Every member answers a probe, so only the timeouts of GMS end its waits.
+                Purpose::Probe => {
+                    let response = |m: &Uuid| Found { member: *m, ..responder(0, true, false) };
+                    wanted.iter().flatten().map(response).collect()
+                }
+                Purpose::Merge | Purpose::Addresses => return Flow::Pass,
+            };
+            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: *purpose, members });
         }
         Flow::Pass
     }

@@ -201,45 +201,57 @@ fn missing_acks(c: &mut Cluster) -> u64 {
     found
 }
 
-/// Returns a cluster in which the round for the view that added 3 timed out without an
-/// acknowledgement from 2, and the view that adds 4 has been announced.
-fn with_outstanding_acks() -> Cluster {
+/// Returns a cluster in which 2 has not acknowledged the view that added 3 for `delay`, and 4 has
+/// asked to join.
+fn with_outstanding_acks(delay: Duration) -> Cluster {
     let mut c = Cluster::formed(2);
     c.at(1).arrive(3, payload::join_request(id(1), id(3)).wire);
     c.at(1).run(ms(1));
     c.at(1).arrive(3, super::view_ack(id(1)).wire);
-    c.at(1).run(ms(2100));
+    c.at(1).run(delay);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.at(1).run(ms(1));
     c
 }
 
+fn ack_of(view: u64) -> wire::Message {
+    super::view_ack(id(1)).wire.with_extension(wire::Extension::AcknowledgedView { view })
+}
+
 #[test]
 fn ack_of_earlier_view_does_not_count_for_current() {
-    let mut c = with_outstanding_acks();
+    let mut c = with_outstanding_acks(ms(1900));
+    c.at(1).arrive(2, ack_of(2));
+    c.at(1).run(ms(1));
     for m in [3, 4] {
         c.at(1).arrive(m, super::view_ack(id(1)).wire);
     }
-    let ack = |view| {
-        super::view_ack(id(1)).wire.with_extension(wire::Extension::AcknowledgedView { view })
-    };
-    // The earlier view was sent once and retransmitted three times. Each copy is now acknowledged.
-    for _ in 0..4 {
-        c.at(1).arrive(2, ack(2));
+    // The earlier view was retransmitted three times. Each copy is now acknowledged.
+    for _ in 0..3 {
+        c.at(1).arrive(2, ack_of(2));
         assert_eq!(missing_acks(&mut c), 1);
     }
-    c.at(1).arrive(2, ack(3));
+    c.at(1).arrive(2, ack_of(3));
     assert_eq!(missing_acks(&mut c), 0);
 }
 
 #[test]
-fn missing_earlier_ack_delays_at_most_one_round() {
-    let mut c = with_outstanding_acks();
-    for m in [3, 4] {
-        c.at(1).arrive(m, super::view_ack(id(1)).wire);
+fn overdue_member_is_not_awaited_until_it_acknowledges_the_latest_view() {
+    for (acknowledged, awaited) in [(2, 0), (3, 1)] {
+        let mut c = with_outstanding_acks(ms(2100));
+        for m in [3, 4] {
+            c.at(1).arrive(m, ack_of(3));
+        }
+        assert_eq!(missing_acks(&mut c), 0);
+
+        c.at(1).arrive(2, ack_of(acknowledged));
+        c.at(1).arrive(5, payload::join_request(id(1), id(5)).wire);
+        c.at(1).run(ms(1));
+        for m in [3, 4, 5] {
+            c.at(1).arrive(m, ack_of(4));
+        }
+        assert_eq!(missing_acks(&mut c), awaited);
     }
-    c.run(ms(1100));
-    assert_eq!(missing_acks(&mut c), 0);
 }
 
 /// Returns the members from which `m` requests the current view within the given time.

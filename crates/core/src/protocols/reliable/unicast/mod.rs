@@ -316,6 +316,11 @@ impl Protocol for ReliableUnicast {
                     connection.refused_up_to = Some(connection.window.received());
                 }
             }
+            (Dir::Down, Event::Membership(MembershipEvent::LeftVoluntarily(peer))) => {
+                if let Some(connection) = self.receives.get_mut(peer) {
+                    connection.has_left_voluntarily = true;
+                }
+            }
             (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
                 self.request_leave_confirmation(*peer, cx)
             }

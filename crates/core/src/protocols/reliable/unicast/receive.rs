@@ -41,6 +41,8 @@ pub(super) struct ReceiveConnection {
     used_at: Time,
     /// Whether the gaps are not requested until the peer uses the connection again.
     is_dormant: bool,
+    /// Whether the peer has left at its own request, so that it cannot return.
+    pub(super) has_left_voluntarily: bool,
 }
 
 impl ReceiveConnection {
@@ -529,6 +531,9 @@ impl ReliableUnicast {
         let expired = self.receives.iter().filter(|(_, c)| has_expired(c));
         for peer in expired.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             let Some(mut conn) = self.receives.remove(&peer) else { continue };
+            if conn.has_left_voluntarily {
+                continue;
+            }
             conn.become_dormant(now);
             if self.expired.len() == MAX_EXPIRED {
                 self.expired.pop_front();

@@ -71,6 +71,7 @@ fn examples(exemption: Exemption) -> &'static [Example] {
         Exemption::DeadlinesDuringFaults => &[membership::coordinator_is_paused_during_the_join],
         Exemption::GroupWithoutSeed => &[membership::coordinator_is_unlisted],
         Exemption::Backpressure => &[resources::receiver_stops_reading],
+        Exemption::SlowLinks => &[resources::backlog_advances_on_a_slow_link],
         Exemption::PausedProcess => &[resources::requester_is_paused],
         Exemption::UnresponsiveMember => &[membership::suspect_is_paused],
         Exemption::ConcurrentViews => &[

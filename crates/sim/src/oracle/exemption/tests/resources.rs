@@ -21,6 +21,17 @@ pub(super) fn receiver_stops_reading(excused: bool) -> Run {
     Run::new(h, sequencer::check, Invariant::TimelyFailover).with_total_order()
 }
 
+/// Sends that overlap a change of sequencer return one per second, for 40 s.
+pub(super) fn backlog_advances_on_a_slow_link(excused: bool) -> Run {
+    let ends: Vec<u64> = (20..=40).collect();
+    let h = backlog_across_a_sequencer_change(&ends);
+    let mut run = Run::new(h, sequencer::check, Invariant::TimelyFailover).with_total_order();
+    if excused {
+        run.conditions.bounds.as_mut().unwrap().backlog = Duration::from_secs(1);
+    }
+    run
+}
+
 /// A state request of B ends one second after its timeout.
 pub(super) fn requester_is_paused(excused: bool) -> Run {
     let mut h = three_members_in_one_view();

@@ -292,3 +292,28 @@ fn expired_connection_still_prevents_duplicates() {
         assert_eq!(delivered_texts(&mut b), ["1", "2"]);
     }
 }
+
+/// A rollout replaces many members while member 1 is paused.
+#[test]
+fn leavers_do_not_displace_the_connection_of_an_excluded_member() {
+    let mut b = group(&[1, 2]).remove(1);
+    b.arrive(1, data(text(2, "once"), 1, 0, true));
+    b.install(view(2, &[2]));
+    b.run(Duration::from_secs(600));
+    assert_eq!(delivered_texts(&mut b), ["once"]);
+
+    for leaver in 3..200 {
+        b.install(view(2 * leaver, &[2, leaver]));
+        b.arrive(leaver, data(text(2, "other"), 1, 0, true));
+        b.event_down(MembershipEvent::LeftVoluntarily(id(leaver)).into());
+        b.install(view(2 * leaver + 1, &[2]));
+    }
+    b.run(Duration::from_secs(600));
+    assert_eq!(gauge(&b, "num_receive_connections"), 0);
+    delivered_texts(&mut b);
+
+    b.install(view(1_000, &[1, 2]));
+    b.arrive(1, data(text(2, "once"), 1, 0, true));
+    b.arrive(1, data(text(2, "next"), 2, 0, false));
+    assert_eq!(delivered_texts(&mut b), ["next"]);
+}
