@@ -32,6 +32,11 @@ static QUEUE: PerProcess<mpsc::SyncSender<Record>> = PerProcess::new(|| {
 /// Runs `emit` on the log thread, under the caller's subscriber. Never blocks.
 pub(crate) fn defer(emit: impl FnOnce() + Send + 'static) {
     let subscriber = tracing::dispatcher::get_default(Clone::clone);
+    // If a subscriber were installed while this record waits, `tracing` would still ask the absent one
+    // whether the call site is enabled, and cache its answer.
+    if subscriber.is::<tracing::subscriber::NoSubscriber>() {
+        return;
+    }
     let record = move || {
         tracing::dispatcher::with_default(&subscriber, || {
             emit();

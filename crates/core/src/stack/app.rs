@@ -46,7 +46,15 @@ pub enum Command {
     },
     /// Like [`Command::Flush`] without a timeout, but the multicasts only have to be queued for the
     /// applications. It reports no failures of consumption.
-    AwaitDelivery(OpId),
+    ///
+    /// A member that has not confirmed the subscription to `route` is not awaited, because the
+    /// subscription will get a gap for it. It is listed as failed.
+    AwaitDelivery {
+        /// The operation.
+        op: OpId,
+        /// The hash of the topic whose state is fetched.
+        route: crate::wire::session::RouteHash,
+    },
     /// Reports whether a task that reads messages waits for an operation. Only then do operations
     /// cause an overdraft. True until it is first reported.
     ReaderWaits(bool),

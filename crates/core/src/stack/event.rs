@@ -349,8 +349,8 @@ pub enum AckEvent {
         op: OpId,
         /// The deadline; `None` waits indefinitely.
         until: Option<crate::Time>,
-        /// Whether the applications must also have consumed the multicasts.
-        awaits_consumption: bool,
+        /// What the flush waits for.
+        goal: FlushGoal,
     },
     /// Up, from the reliable layers: their own acknowledgements show that a synchronous send of
     /// this member and all earlier messages have arrived. RSVP can use this in place of an RSVP
@@ -491,6 +491,16 @@ pub enum Purpose {
     Addresses,
     /// GMS asks the wanted members, by unicast, whether they are alive and have joined.
     Probe,
+}
+
+/// What a flush waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FlushGoal {
+    /// The applications have consumed the messages.
+    Consumption,
+    /// The messages are queued for the applications, so that the state of the topic with this hash
+    /// can be fetched.
+    Delivery(crate::wire::session::RouteHash),
 }
 
 /// A member that discovery found.

@@ -176,8 +176,12 @@ pub enum Query<'a> {
     /// The position of the next message of a direct topic. It is `None` while an accepted one with a lower
     /// serial number than this waits for a window (ROUTES).
     DirectPosition(u64, &'a Reply<Option<u64>>),
-    /// Whether all addressees have confirmed the arrival of the messages below this position (ROUTES).
-    DirectArrived(u64, &'a Reply<bool>),
+    /// The addressees that have not confirmed the arrival of the messages below this position. This
+    /// member is listed while some are in no session yet (ROUTES).
+    DirectInTransit(u64, &'a Reply<Vec<Uuid>>),
+    /// The members for which a subscription will get a gap, because its subscribe has completed without
+    /// their confirmation. A hash selects the subscriptions to one topic (ROUTES).
+    AwaitedConfirmations(Option<crate::wire::session::RouteHash>, &'a Reply<Vec<Uuid>>),
     /// The members that have not confirmed all that they were sent on the direct topic with this hash
     /// (RSVP).
     UnconfirmedAddressees(RouteHash, &'a Reply<Vec<Uuid>>),

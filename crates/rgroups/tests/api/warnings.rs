@@ -7,7 +7,8 @@ use std::sync::{Mutex, Once};
 use tracing::field::{Field, Visit};
 use tracing::span;
 
-static WARNINGS: Mutex<Vec<Fields>> = Mutex::new(Vec::new());
+/// The warnings of each member. A search of all would block the log thread, which then drops records.
+static WARNINGS: Mutex<BTreeMap<String, Vec<Fields>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
 struct Fields(BTreeMap<&'static str, String>);
@@ -32,7 +33,8 @@ impl tracing::Subscriber for Recorder {
     fn event(&self, event: &tracing::Event<'_>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        WARNINGS.lock().expect("not poisoned").push(fields);
+        let member = fields.0.remove("member").unwrap_or_default();
+        WARNINGS.lock().expect("not poisoned").entry(member).or_default().push(fields);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
@@ -59,16 +61,16 @@ pub(crate) fn find(member: &str, code: &str) -> Option<String> {
 
 /// Returns the texts of all warnings with this code that `member` has logged, oldest first.
 pub(crate) fn all(member: &str, code: &str) -> Vec<String> {
-    let has = |fields: &Fields, name, value| fields.0.get(name).is_some_and(|v| v == value);
+    let has_code = |fields: &&Fields| fields.0.get("code").is_some_and(|c| c == code);
     let warnings = WARNINGS.lock().expect("not poisoned");
-    let found = warnings.iter().filter(|w| has(w, "member", member) && has(w, "code", code));
+    let found = warnings.get(member).into_iter().flatten().filter(has_code);
     found.filter_map(|w| w.0.get("message").cloned()).collect()
 }
 
 /// Returns the codes of all warnings that `member` has logged.
 pub(crate) fn codes(member: &str) -> BTreeSet<String> {
     let warnings = WARNINGS.lock().expect("not poisoned");
-    let found = warnings.iter().filter(|w| w.0.get("member").is_some_and(|name| name == member));
+    let found = warnings.get(member).into_iter().flatten();
     found.filter_map(|w| w.0.get("code").cloned()).collect()
 }
 

@@ -126,7 +126,10 @@ pub enum FlushStep {
     /// Like `AwaitTarget`, but the multicasts only have to be queued for the application.
     AwaitDelivery(StreamSeqnos),
     /// Like `RequestSeqnos`, but the reply does not wait for direct messages that have no addressees yet.
-    RequestSentSeqnos,
+    RequestSentSeqnos {
+        /// The members that take no part. The reply does not wait for their confirmations either.
+        skipped: Vec<Uuid>,
+    },
 }
 
 /// A sequence number in the multicast stream of each listed sender, taken in one view.

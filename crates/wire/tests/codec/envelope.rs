@@ -94,7 +94,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
         (flush(FlushStep::AwaitTarget(seqnos.clone())), "21 05 02 07 01 M 12 01 M 06 08"),
         (flush(FlushStep::TargetReached(status)), "21 05 03 02 01 00 06"),
         (flush(FlushStep::AwaitDelivery(seqnos)), "21 05 04 07 01 M 12 01 M 06 08"),
-        (flush(FlushStep::RequestSentSeqnos), "21 05 05"),
+        (flush(FlushStep::RequestSentSeqnos { skipped: vec![MEMBER] }), "21 05 05 01 M"),
         (Extension::Follows(last), "22 06 08"),
         (Extension::Unframed, "23"),
         (Extension::LeftVoluntarily(vec![MEMBER]), "24 01 M"),

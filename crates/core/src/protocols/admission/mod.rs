@@ -18,6 +18,7 @@ use crate::protocols::reliable::MIN_MESSAGE_COST;
 use crate::protocols::routes;
 use crate::stack::app;
 use crate::stack::app::{StateEnd, StateFailure};
+use crate::stack::event::FlushGoal;
 use crate::stack::query::SendCapacity;
 use crate::stack::queued::{Filter, Path, Paths};
 use crate::stack::size::{MAX_PAYLOAD_LEN, too_large};
@@ -341,20 +342,14 @@ impl Admission {
     /// here, because a flush only waits for earlier messages and has no message of its own to
     /// withdraw.
     #[cold]
-    fn flush(
-        &mut self,
-        op: OpId,
-        timeout: Option<Duration>,
-        awaits_consumption: bool,
-        cx: &mut Cx<'_>,
-    ) {
+    fn flush(&mut self, op: OpId, timeout: Option<Duration>, goal: FlushGoal, cx: &mut Cx<'_>) {
         self.operations.insert(op, PendingLocation::Below);
         let why = match cx.ask_below(|reply| Query::SyncDefaults(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
             Some(_) => {
                 let until = timeout.map(|t| cx.now + t);
-                return cx.raise(Dir::Down, AckEvent::Flush { op, until, awaits_consumption });
+                return cx.raise(Dir::Down, AckEvent::Flush { op, until, goal });
             }
         };
         let token = cx.app_token(op);
@@ -645,8 +640,10 @@ impl Protocol for Admission {
             Command::Cancel(op) if !self.operations.contains_key(&op) => {}
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(request) => self.fetch_state(request, cx),
-            Command::Flush { op, timeout } => self.flush(op, timeout, true, cx),
-            Command::AwaitDelivery(op) => self.flush(op, None, false, cx),
+            Command::Flush { op, timeout } => self.flush(op, timeout, FlushGoal::Consumption, cx),
+            Command::AwaitDelivery { op, route } => {
+                self.flush(op, None, FlushGoal::Delivery(route), cx)
+            }
             Command::ReaderWaits(waits) => self.reader_waits = waits,
             Command::UsesRoutes => cx.change(GroupChange::UsesRoutes),
             Command::SuspendMerging(suspends) => cx.change(GroupChange::SuspendMerging(suspends)),

@@ -93,10 +93,11 @@ attributes! {
         /// in total.
         leave_timeout: Duration = Duration::from_secs(1),
         /// How long the merge leader waits for the subgroups. Each subgroup waits half as long for
-        /// its members, and a merge is cancelled after twice this time. Default 5 s.
+        /// its members, and a merge is cancelled after twice this time. A participant that answers
+        /// no probe is given up after 0.4 times this time. Default 5 s.
         merge_timeout: Duration = Duration::from_secs(5),
         /// How long the coordinator waits for the members to acknowledge a view before it proceeds.
-        /// Default 2 s.
+        /// A member that exceeds it is not awaited again until it has caught up. Default 2 s.
         view_ack_collection_timeout: Duration = Duration::from_secs(2),
         /// Number of unanswered join requests after which a member forms its own group, to be
         /// merged later; 0 means unlimited. Default 10. If a coordinator responds to discovery

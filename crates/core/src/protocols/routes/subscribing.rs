@@ -8,7 +8,7 @@ use super::scheduler::Content;
 use super::{ANNOUNCE, Routes, SUBSCRIBE, hash_of};
 use crate::wire::route::{Route, RouteKind, prefixes};
 use crate::wire::session::RouteHash;
-use crate::{Cx, OpId, SendRefusal, SendToken, Time, Withdrawal};
+use crate::{Cx, OpId, SendRefusal, SendToken, Time, Uuid, Withdrawal};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -40,6 +40,11 @@ impl LateSubscribes {
         if let Some(kind @ (RouteKind::Topic | RouteKind::Prefix)) = kind {
             self.entries.insert((hash, kind == RouteKind::Prefix));
         }
+    }
+
+    /// Returns whether the subscriptions to the topic with this `hash` get a gap.
+    fn concerns(&self, hash: RouteHash) -> bool {
+        self.routes.iter().any(|route| route.as_ref().is_none_or(|r| hash_of(r.key()) == hash))
     }
 
     /// Adds a subscribe of `route`, or else of all entries that `interest` has added after `known_version`.
@@ -156,6 +161,14 @@ impl Routes {
             self.complete(subscribe, cx);
         }
         cx.set_timer(SUBSCRIBE, self.subscribes.front().map(|subscribe| subscribe.deadline));
+    }
+
+    /// Returns the reply to [`crate::Query::AwaitedConfirmations`].
+    pub(super) fn awaited_confirmations(&self, route: Option<RouteHash>) -> Vec<Uuid> {
+        let is_selected = |late: &LateSubscribes| route.is_none_or(|hash| late.concerns(hash));
+        let awaited =
+            self.sessions.iter().filter(|(_, s)| s.late_subscribes.values().any(is_selected));
+        awaited.map(|(peer, _)| *peer).collect()
     }
 
     pub(super) fn stop_waiting_for_silent_peers(&mut self, cx: &mut Cx<'_>) {

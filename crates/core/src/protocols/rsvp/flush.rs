@@ -25,10 +25,12 @@ use super::coverage::is_delivered;
 use super::lane::Lane;
 use super::readership::Readership;
 use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
+use crate::stack::event::FlushGoal;
 use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
 use crate::types::incident::Incidents;
 use crate::wire::envelope::{ConsumptionStatus, Extension, FlushStep, LastOrdered, StreamSeqnos};
+use crate::wire::session::RouteHash;
 use crate::wire::{self, Flags};
 use crate::{
     AckEvent, Cx, Digest, Dir, Disposition, Duration, Mark, Message, OpId, Priority, Query,
@@ -114,6 +116,8 @@ struct Flush {
     /// The deadline.
     until: Option<Time>,
     awaits_consumption: bool,
+    /// The members that take no part, because the caller's subscription will get a gap for them.
+    skipped: Vec<Uuid>,
     /// The members that have not replied in the first phase.
     unreplied: Vec<Uuid>,
     /// The seqno to reach, for each sender.
@@ -201,11 +205,13 @@ fn takes_part(member: Uuid, cx: &Cx<'_>) -> bool {
 }
 
 /// A pending first-phase request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct SeqnoRequest {
     condition: ReplyCondition,
     /// Whether the reply also waits for the accepted direct messages that have no addressees yet.
     covers_unaddressed: bool,
+    /// The addressees whose confirmations the reply does not wait for.
+    skipped: Vec<Uuid>,
 }
 
 /// The condition that a first-phase reply waits for.
@@ -272,6 +278,10 @@ fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
     list.iter().any(|(m, delivered)| *m == former && delivered.wrapping_sub(number) < 0)
 }
 
+fn awaited_confirmations(route: Option<RouteHash>, cx: &Cx<'_>) -> Vec<Uuid> {
+    cx.ask_below(|reply| Query::AwaitedConfirmations(route, reply)).unwrap_or_default()
+}
+
 /// Returns the next serial number and the driver's backlog.
 fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
     cx.ask_above(|reply| Query::Submissions(reply)).unwrap_or_default()
@@ -284,29 +294,42 @@ impl Rsvp {
         &mut self,
         op: OpId,
         until: Option<Time>,
-        awaits_consumption: bool,
+        goal: FlushGoal,
         cx: &mut Cx<'_>,
     ) {
         self.flushes.last += 1;
         let number = self.flushes.last;
         let local = cx.local();
         let mut awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let unreplied = awaited.iter().copied().filter(|m| takes_part(*m, cx)).collect();
+        let awaits_consumption = goal == FlushGoal::Consumption;
+        let skipped = match goal {
+            FlushGoal::Consumption => Vec::new(),
+            FlushGoal::Delivery(route) => awaited_confirmations(Some(route), cx),
+        };
+        let is_asked = |m: &Uuid| takes_part(*m, cx) && !skipped.contains(m);
+        let unreplied = awaited.iter().copied().filter(is_asked).collect();
         // Administrative members take part in the first phase, as senders or as the sequencer.
         awaited.retain(|m| capabilities::is_visible_to(*m, local));
         let condition = ReplyCondition::AwaitingSeqnos(submissions(cx).0);
-        let request = SeqnoRequest { condition, covers_unaddressed: awaits_consumption };
+        let mut addressees = Addressees::new(awaited);
+        addressees.settle(Status::Failed, |m| skipped.contains(&m));
+        let request = SeqnoRequest {
+            condition,
+            covers_unaddressed: awaits_consumption,
+            skipped: skipped.clone(),
+        };
         self.flushes.seqno_requests.insert((local, number), request);
         let flush = Flush {
             op,
             token: cx.app_token(op),
             until,
             awaits_consumption,
+            skipped,
             unreplied,
             target: VecMap::new(),
             ordered: Vec::new(),
             view: self.streams.view(),
-            addressees: Addressees::new(awaited),
+            addressees,
             position: self.ledger.tick(),
             incidents: self.ledger.flush_incidents().clone(),
             unconfirmed: BTreeSet::new(),
@@ -342,8 +365,8 @@ impl Rsvp {
                     }
                 }
                 ReplyCondition::AwaitingArrivals(position) => {
-                    return cx.ask_below(|reply| Query::DirectArrived(position, reply))
-                        != Some(false);
+                    let lacking = cx.ask_below(|reply| Query::DirectInTransit(position, reply));
+                    return lacking.iter().flatten().all(|m| request.skipped.contains(m));
                 }
             };
         };
@@ -398,7 +421,7 @@ impl Rsvp {
                 let step = if flush.awaits_consumption {
                     FlushStep::RequestSeqnos
                 } else {
-                    FlushStep::RequestSentSeqnos
+                    FlushStep::RequestSentSeqnos { skipped: flush.skipped.clone() }
                 };
                 requests.extend(others.map(|m| (*m, number, step.clone())));
             }
@@ -443,19 +466,29 @@ impl Rsvp {
             return;
         }
         match step {
-            FlushStep::RequestSeqnos | FlushStep::RequestSentSeqnos => {
-                let requests = &mut self.flushes.seqno_requests;
-                if !requests.contains_key(&(from, number)) {
-                    let covers_unaddressed = *step == FlushStep::RequestSeqnos;
-                    let request =
-                        SeqnoRequest { condition: ReplyCondition::Received, covers_unaddressed };
-                    insert_bounded(requests, (from, number), request);
-                }
+            FlushStep::RequestSeqnos => self.queue_seqno_request((from, number), true, Vec::new()),
+            FlushStep::RequestSentSeqnos { skipped } => {
+                let is_peer = |m: &Uuid| *m != cx.local() && cx.is_member(*m);
+                let skipped = skipped.iter().copied().filter(is_peer).collect();
+                self.queue_seqno_request((from, number), false, skipped);
             }
             FlushStep::LastSeqnos(sent) => self.handle_sent(number, from, sent, cx),
             FlushStep::AwaitTarget(target) => self.await_target(from, number, target, true, cx),
             FlushStep::AwaitDelivery(target) => self.await_target(from, number, target, false, cx),
             FlushStep::TargetReached(status) => self.reached(number, from, *status, cx),
+        }
+    }
+
+    fn queue_seqno_request(
+        &mut self,
+        key: (Uuid, u64),
+        covers_unaddressed: bool,
+        skipped: Vec<Uuid>,
+    ) {
+        let requests = &mut self.flushes.seqno_requests;
+        if !requests.contains_key(&key) {
+            let condition = ReplyCondition::Received;
+            insert_bounded(requests, key, SeqnoRequest { condition, covers_unaddressed, skipped });
         }
     }
 
@@ -498,7 +531,12 @@ impl Rsvp {
                 .collect();
             let wait =
                 TargetWait::Receiving { positions: target.streams.clone(), awaits_consumption };
-            let target = Target { wait, incomplete: false, ordered: target.ordered.clone() };
+            // This member may have fetched its own state without a sender that the caller has reached.
+            // It must not provide that state before its subscription has had the gap.
+            let is_in_target = |m: &Uuid| target.streams.iter().any(|(sender, _)| sender == m);
+            let incomplete =
+                !awaits_consumption && awaited_confirmations(None, cx).iter().any(is_in_target);
+            let target = Target { wait, incomplete, ordered: target.ordered.clone() };
             insert_bounded(&mut self.flushes.targets, key, target);
             cx.raise(Dir::Down, StabilityEvent::HighestSent(sent));
         }

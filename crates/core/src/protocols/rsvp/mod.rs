@@ -242,8 +242,8 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => {
                 self.flush_stable(stable, cx)
             }
-            (Dir::Down, Event::Ack(AckEvent::Flush { op, until, awaits_consumption })) => {
-                self.flush(*op, *until, *awaits_consumption, cx);
+            (Dir::Down, Event::Ack(AckEvent::Flush { op, until, goal })) => {
+                self.flush(*op, *until, *goal, cx);
                 return Flow::Stop;
             }
             (Dir::Up, Event::Ack(AckEvent::Addressed(addressed))) => {

@@ -13,8 +13,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use rgroups_core::protocols::routes::hash_of;
 use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
 use rgroups_core::wire::route::RouteKind;
+use rgroups_core::wire::session::RouteHash;
 use rgroups_core::{Command, Notice, OpResult, Time, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -226,6 +228,9 @@ impl<T, C> Subscription<T, C> {
     /// [`Gap`](super::Gap). If all members do so after a merge, they adopt the state of the largest
     /// subgroup, and among equals that of the one with the highest view number.
     ///
+    /// A member that has been silent since the subscribe is awaited only if no other has a state. The
+    /// stream yields a gap when that member responds or is removed.
+    ///
     /// A provider first handles the messages that it has queued, so `timeout` must cover that backlog.
     /// Meanwhile, the subscription buffers up to
     /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) bytes before publishers wait for it.
@@ -296,7 +301,7 @@ async fn fetch(
         let members = by_seniority(channel);
         let seniors =
             members.split(|member| *member == channel.address()).next().unwrap_or_default();
-        let uncertain = await_delivery(channel, deadline).await?;
+        let uncertain = await_delivery(channel, hash_of(&key), deadline).await?;
         let mut should_retry = !uncertain.is_empty();
         // This member is asked too, since it may have another subscription.
         let mut unasked = members.iter().filter(|member| !uncertain.contains(&member.0));
@@ -335,7 +340,12 @@ async fn fetch(
             return Ok(None);
         }
         if clock.now() + RETRY_INTERVAL >= deadline {
-            return Err("timed out while another member was fetching it too".to_owned());
+            return Err(match uncertain.first() {
+                Some(member) => {
+                    format!("timed out waiting for {}, which may have it", Address(*member))
+                }
+                None => "timed out while another member was fetching it too".to_owned(),
+            });
         }
         clock.sleep_until(clock.now() + RETRY_INTERVAL).await;
     }
@@ -365,10 +375,14 @@ fn by_seniority(channel: &Channel) -> Vec<Address> {
 }
 
 /// Waits until all members have been delivered all earlier multicasts. Returns those that may not.
-async fn await_delivery(channel: &Channel, deadline: Time) -> Result<Vec<Uuid>, String> {
+async fn await_delivery(
+    channel: &Channel,
+    route: RouteHash,
+    deadline: Time,
+) -> Result<Vec<Uuid>, String> {
     let Shared { commands, clock, .. } = &**channel.shared();
     let op = commands.next_op();
-    let barrier = commands.call(op, Command::AwaitDelivery(op), None, None, None);
+    let barrier = commands.call(op, Command::AwaitDelivery { op, route }, None, None, None);
     match clock.timeout_at(deadline, barrier).await {
         Some(OpResult::Synced(outcome)) => Ok([outcome.left, outcome.failed].concat()),
         Some(OpResult::Refused(reason)) => Err(refusal(reason).to_string()),

@@ -38,7 +38,7 @@ fn processes_that_are_killed_together_are_removed_after_one_verification() {
 }
 
 /// Freezes a member for a minute, and then starts another one. A voter reads the topic `orders`, to which the
-/// frozen member does not subscribe, and provides the state 7.
+/// frozen member does not subscribe, and provides the state 7. The frozen member subscribes to `other`.
 async fn join_beside_a_frozen_member(deployment: &Deployment) -> (Node, Channel) {
     let [subscriber, _b, _c] = deployment.voters().await;
     let mut orders = subscriber.topic::<Bytes>("orders").subscribe().await;
@@ -51,7 +51,10 @@ async fn join_beside_a_frozen_member(deployment: &Deployment) -> (Node, Channel)
             }
         }
     });
-    deployment.client("frozen").await.host.pause(secs(60));
+    let frozen = deployment.client("frozen").await;
+    let mut other = frozen.topic::<Bytes>("other").subscribe().await;
+    frozen.host.spawn(async move { while other.next().await.is_some() {} });
+    frozen.host.pause(secs(60));
     let builder = deployment.builder(&deployment.net.host("joiner"));
     (subscriber, builder.join(CLUSTER).await.expect("joins"))
 }
@@ -67,13 +70,16 @@ fn frozen_non_subscriber_delays_the_topics_of_a_joiner_only_until_its_removal() 
 }
 
 #[test]
-fn frozen_non_subscriber_delays_the_state_of_a_topic_only_until_its_removal() {
+fn frozen_non_subscriber_does_not_delay_the_state_of_a_topic() {
     in_production(async |deployment| {
-        let (_, joiner) = join_beside_a_frozen_member(deployment).await;
+        let (subscriber, joiner) = join_beside_a_frozen_member(deployment).await;
+        // The provider now waits for a confirmation of the frozen member.
+        subscriber.topic("other").publish(&Bytes::new()).await.unwrap();
         let mut orders = joiner.topic::<Bytes>("orders").subscribe().await;
         let (state, took) = timed(orders.fetch_state::<u8>(secs(30))).await;
         assert_eq!(state, Ok(Some(7)));
-        assert!(took < DETECTION_TIME, "{took:?}");
+        assert!(took < ms(500), "{took:?}");
+        assert!(matches!(orders.next().await, Some(Item::Gap(_))));
     });
 }
 

@@ -174,6 +174,43 @@ fn restart_during_a_pause_of_the_other_replica_keeps_the_state() {
     }
 }
 
+/// The first member of the view fetches its state while it cannot hear the publisher.
+#[test]
+fn state_that_was_fetched_without_a_silent_publisher_is_not_passed_on() {
+    simulate_topics(async |net| {
+        let hosts = net.hosts(["early", "provider", "publisher", "late"]);
+        let mut channels = Vec::new();
+        for host in &hosts {
+            channels.push(join(host.builder()).await);
+        }
+        let [early, provider, publisher, late] = &channels[..] else { unreachable!() };
+        let replicate = async |channel: &Channel| {
+            let mut subscription = channel.topic::<u8>("t").subscribe().await;
+            let state = subscription.fetch_state::<Vec<u8>>(secs(5)).await.unwrap();
+            let state = state.unwrap_or_default();
+            spawn_collector(subscription, state.clone(), 1);
+            state
+        };
+        replicate(provider).await;
+        sleep(secs(1)).await;
+
+        net.block(&hosts[2], &hosts[0]);
+        net.block(&hosts[2], &hosts[1]);
+        publisher.topic::<u8>("t").publish(&1).await.unwrap();
+        sleep(ms(10)).await;
+        assert_eq!(replicate(early).await, Vec::<u8>::new());
+
+        net.heal();
+        net.block(&hosts[2], &hosts[0]);
+        let heal_later = async {
+            sleep(secs(3)).await;
+            net.heal();
+        };
+        let (state, ()) = tokio::join!(replicate(late), heal_later);
+        assert_eq!(state, [1]);
+    });
+}
+
 #[test]
 fn subscribers_that_start_together_agree_on_the_first_state() {
     for delay in 0..12 {
