@@ -109,3 +109,23 @@ impl Pauses {
         !matches!(self.state, State::Resumed { .. })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_pause_holds_requests_twice_as_long_as_the_previous_one() {
+        const STEP: Duration = Duration::from_millis(10);
+        let mut pauses = Pauses::new(1);
+        let mut now = Duration::ZERO;
+        for expected in [250, 500, 1_000, 2_000].map(Duration::from_millis) {
+            let start = now;
+            while pauses.update(Activity::IMMINENT, Some(Duration::MAX), now) {
+                now += STEP;
+            }
+            assert_eq!(now - start, expected);
+            assert!(pauses.update(Activity::IMMINENT, None, now), "the next pause begins");
+        }
+    }
+}
