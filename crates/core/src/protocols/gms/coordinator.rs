@@ -154,7 +154,8 @@ impl Gms {
             self.admissions.digest_of(joiner).is_some()
         });
         let own_first = self.joiner_digests.get(&joiner).map(Arc::as_ref);
-        let first = self.admissions.digest_of(joiner).or(own_first);
+        let from_start = self.admissions.passed_over.contains(&joiner).then(Digest::default);
+        let first = self.admissions.digest_of(joiner).or(from_start.as_ref()).or(own_first);
         if let (Some(digest), Some(first)) = (&mut digest, first) {
             // Members missing from the first digest joined later, so the joiner needs all their
             // messages.
@@ -231,10 +232,7 @@ impl Gms {
             for m in may_repeat_join.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
             }
-            // No member with a view was admitted before these, so they need all multicasts.
-            for m in &self.requests.viewless {
-                self.joiner_digests.insert(*m, Arc::default());
-            }
+            self.admissions.passed_over.extend(&self.requests.viewless);
         }
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
