@@ -20,6 +20,7 @@ use crate::wire::session::RouteHash;
 use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::time::Duration;
@@ -176,9 +177,9 @@ pub enum Query<'a> {
     /// The position of the next message of a direct topic. It is `None` while an accepted one with a lower
     /// serial number than this waits for a window (ROUTES).
     DirectPosition(u64, &'a Reply<Option<u64>>),
-    /// The addressees that have not confirmed the arrival of the messages below this position. This
-    /// member is listed while some are in no session yet (ROUTES).
-    DirectInTransit(u64, &'a Reply<Vec<Uuid>>),
+    /// Whether all addressees but the listed ones have confirmed the arrival of the messages below this
+    /// position (ROUTES).
+    DirectArrived(u64, Arc<[Uuid]>, &'a Reply<bool>),
     /// The members for which a subscription will get a gap, because its subscribe has completed without
     /// their confirmation. A hash selects the subscriptions to one topic (ROUTES).
     AwaitedConfirmations(Option<crate::wire::session::RouteHash>, &'a Reply<Vec<Uuid>>),

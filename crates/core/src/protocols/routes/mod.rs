@@ -372,14 +372,14 @@ impl Routes {
         (count > 0).then_some(Outstanding { count, by })
     }
 
-    /// Returns the reply to [`Query::DirectInTransit`].
-    fn in_transit_to(&self, position: u64, local: Uuid) -> Vec<Uuid> {
-        let lacking = self.sessions.iter().filter(|(_, s)| s.may_lack_topics_before(position));
-        let mut members: Vec<Uuid> = lacking.map(|(peer, _)| *peer).collect();
+    /// Returns whether all addressees that are not `skipped` have confirmed the messages of topics below
+    /// `position`.
+    fn has_arrived(&self, position: u64, skipped: &[Uuid]) -> bool {
         if self.chunk.description().is_some_and(|messages| messages.precedes(position)) {
-            members.push(local);
+            return false;
         }
-        members
+        let mut awaited = self.sessions.iter().filter(|(peer, _)| !skipped.contains(peer));
+        !awaited.any(|(_, session)| session.may_lack_topics_before(position))
     }
 
     /// Shows the peers that would exclude this member that its readers make progress.
@@ -555,7 +555,7 @@ impl Protocol for Routes {
         }
     }
 
-    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::DirectCapacity(route, dest, reply) => {
                 reply.send(self.capacity(&Target::of_route(route.key(), *dest)))
@@ -582,8 +582,8 @@ impl Protocol for Routes {
                 let is_waiting = self.waiting.topics_accepted_before(*serial).next().is_some();
                 reply.send((!is_waiting).then_some(self.last_position + 1))
             }
-            Query::DirectInTransit(position, reply) => {
-                reply.send(self.in_transit_to(*position, group.local))
+            Query::DirectArrived(position, skipped, reply) => {
+                reply.send(self.has_arrived(*position, skipped))
             }
             Query::AwaitedConfirmations(route, reply) => {
                 reply.send(self.awaited_confirmations(*route))

@@ -38,6 +38,7 @@ use crate::{
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The interval at which requests without a reply are repeated.
@@ -115,9 +116,9 @@ struct Flush {
     token: SendToken,
     /// The deadline.
     until: Option<Time>,
-    awaits_consumption: bool,
+    goal: FlushGoal,
     /// The members that take no part, because the caller's subscription will get a gap for them.
-    skipped: Vec<Uuid>,
+    skipped: Arc<[Uuid]>,
     /// The members that have not replied in the first phase.
     unreplied: Vec<Uuid>,
     /// The seqno to reach, for each sender.
@@ -211,7 +212,7 @@ struct SeqnoRequest {
     /// Whether the reply also waits for the accepted direct messages that have no addressees yet.
     covers_unaddressed: bool,
     /// The addressees whose confirmations the reply does not wait for.
-    skipped: Vec<Uuid>,
+    skipped: Arc<[Uuid]>,
 }
 
 /// The condition that a first-phase reply waits for.
@@ -301,10 +302,9 @@ impl Rsvp {
         let number = self.flushes.last;
         let local = cx.local();
         let mut awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let awaits_consumption = goal == FlushGoal::Consumption;
-        let skipped = match goal {
-            FlushGoal::Consumption => Vec::new(),
-            FlushGoal::Delivery(route) => awaited_confirmations(Some(route), cx),
+        let skipped: Arc<[Uuid]> = match goal {
+            FlushGoal::Consumption => Arc::default(),
+            FlushGoal::Delivery(route) => awaited_confirmations(Some(route), cx).into(),
         };
         let is_asked = |m: &Uuid| takes_part(*m, cx) && !skipped.contains(m);
         let unreplied = awaited.iter().copied().filter(is_asked).collect();
@@ -315,15 +315,15 @@ impl Rsvp {
         addressees.settle(Status::Failed, |m| skipped.contains(&m));
         let request = SeqnoRequest {
             condition,
-            covers_unaddressed: awaits_consumption,
-            skipped: skipped.clone(),
+            covers_unaddressed: goal == FlushGoal::Consumption,
+            skipped: Arc::clone(&skipped),
         };
         self.flushes.seqno_requests.insert((local, number), request);
         let flush = Flush {
             op,
             token: cx.app_token(op),
             until,
-            awaits_consumption,
+            goal,
             skipped,
             unreplied,
             target: VecMap::new(),
@@ -365,8 +365,10 @@ impl Rsvp {
                     }
                 }
                 ReplyCondition::AwaitingArrivals(position) => {
-                    let lacking = cx.ask_below(|reply| Query::DirectInTransit(position, reply));
-                    return lacking.iter().flatten().all(|m| request.skipped.contains(m));
+                    let skipped = Arc::clone(&request.skipped);
+                    let arrived =
+                        cx.ask_below(|reply| Query::DirectArrived(position, skipped, reply));
+                    return arrived != Some(false);
                 }
             };
         };
@@ -410,18 +412,18 @@ impl Rsvp {
             flush.repeat_at = now + REPEAT_AFTER;
             if flush.unreplied.is_empty() {
                 flush.request_receipts(cx);
-                let step = if flush.awaits_consumption {
-                    FlushStep::AwaitTarget(flush.positions())
-                } else {
-                    FlushStep::AwaitDelivery(flush.positions())
+                let step = match flush.goal {
+                    FlushGoal::Consumption => FlushStep::AwaitTarget(flush.positions()),
+                    FlushGoal::Delivery(_) => FlushStep::AwaitDelivery(flush.positions()),
                 };
                 requests.extend(flush.addressees.silent().map(|m| (m, number, step.clone())));
             } else {
                 let others = flush.unreplied.iter().filter(|m| **m != cx.local());
-                let step = if flush.awaits_consumption {
-                    FlushStep::RequestSeqnos
-                } else {
-                    FlushStep::RequestSentSeqnos { skipped: flush.skipped.clone() }
+                let step = match flush.goal {
+                    FlushGoal::Consumption => FlushStep::RequestSeqnos,
+                    FlushGoal::Delivery(_) => {
+                        FlushStep::RequestSentSeqnos { skipped: flush.skipped.to_vec() }
+                    }
                 };
                 requests.extend(others.map(|m| (*m, number, step.clone())));
             }
@@ -466,7 +468,9 @@ impl Rsvp {
             return;
         }
         match step {
-            FlushStep::RequestSeqnos => self.queue_seqno_request((from, number), true, Vec::new()),
+            FlushStep::RequestSeqnos => {
+                self.queue_seqno_request((from, number), true, Arc::default())
+            }
             FlushStep::RequestSentSeqnos { skipped } => {
                 let is_peer = |m: &Uuid| *m != cx.local() && cx.is_member(*m);
                 let skipped = skipped.iter().copied().filter(is_peer).collect();
@@ -483,7 +487,7 @@ impl Rsvp {
         &mut self,
         key: (Uuid, u64),
         covers_unaddressed: bool,
-        skipped: Vec<Uuid>,
+        skipped: Arc<[Uuid]>,
     ) {
         let requests = &mut self.flushes.seqno_requests;
         if !requests.contains_key(&key) {
@@ -607,7 +611,7 @@ impl Rsvp {
             ConsumptionStatus { not_subscribed: true, .. } => Status::NotSubscribed,
             _ => Status::Acknowledged,
         };
-        if flush.awaits_consumption {
+        if flush.goal == FlushGoal::Consumption {
             self.ledger.record_flush_reply(by, flush.position, reply.failures, reply.merged_in);
             let known = self.ledger.flush_incidents();
             flush.incidents.add(&known.filter(|incident| incident.member == by));
@@ -696,7 +700,7 @@ impl Rsvp {
             cx.disarm(FLUSH);
         }
         let mut incidents = Incidents::default();
-        if flush.awaits_consumption {
+        if flush.goal == FlushGoal::Consumption {
             if end == SyncEnd::Complete {
                 self.ledger.confirm_flush(flush.position);
             }

@@ -35,6 +35,8 @@ use crate::{Address, Channel, Flags};
 const METHOD: &str = "rgroups.topic-state";
 /// The interval at which the members are asked again while one may be about to have a state.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The limit to which that interval doubles while a silent member may have the only state.
+const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(800);
 /// The number of publishers whose extents are kept. The least recently read ones are forgotten.
 const MAX_PUBLISHERS: usize = 8192;
 /// The size of a publisher's UUID and extent in a response, in bytes.
@@ -296,6 +298,7 @@ async fn fetch(
     };
     // A member that left with the request may have had the only state.
     let mut lost_provider = None;
+    let mut backoff = RETRY_INTERVAL;
     loop {
         let mut failures = Vec::from_iter(lost_provider.clone());
         let members = by_seniority(channel);
@@ -347,7 +350,14 @@ async fn fetch(
                 None => "timed out while another member was fetching it too".to_owned(),
             });
         }
-        clock.sleep_until(clock.now() + RETRY_INTERVAL).await;
+        // Half of the remaining time is left for the next attempt.
+        let pause = backoff.min(deadline.since(clock.now()) / 2).max(RETRY_INTERVAL);
+        clock.sleep_until(clock.now() + pause).await;
+        backoff = if uncertain.is_empty() {
+            RETRY_INTERVAL
+        } else {
+            (backoff * 2).min(MAX_RETRY_INTERVAL)
+        };
     }
 }
 

@@ -5,7 +5,7 @@ use super::production::{
 };
 use crate::simulated::{ms, secs};
 use bytes::Bytes;
-use rgroups::topic::Item;
+use rgroups::topic::{Gap, Item};
 use rgroups::{Channel, Config};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -37,9 +37,9 @@ fn processes_that_are_killed_together_are_removed_after_one_verification() {
     }
 }
 
-/// Freezes a member for a minute, and then starts another one. A voter reads the topic `orders`, to which the
+/// Freezes a member for `pause`, and then starts another one. A voter reads the topic `orders`, to which the
 /// frozen member does not subscribe, and provides the state 7. The frozen member subscribes to `other`.
-async fn join_beside_a_frozen_member(deployment: &Deployment) -> (Node, Channel) {
+async fn join_beside_a_frozen_member(deployment: &Deployment, pause: Duration) -> (Node, Channel) {
     let [subscriber, _b, _c] = deployment.voters().await;
     let mut orders = subscriber.topic::<Bytes>("orders").subscribe().await;
     orders.fetch_state::<u8>(secs(5)).await.expect("no member has a state");
@@ -54,7 +54,7 @@ async fn join_beside_a_frozen_member(deployment: &Deployment) -> (Node, Channel)
     let frozen = deployment.client("frozen").await;
     let mut other = frozen.topic::<Bytes>("other").subscribe().await;
     frozen.host.spawn(async move { while other.next().await.is_some() {} });
-    frozen.host.pause(secs(60));
+    frozen.host.pause(pause);
     let builder = deployment.builder(&deployment.net.host("joiner"));
     (subscriber, builder.join(CLUSTER).await.expect("joins"))
 }
@@ -62,7 +62,7 @@ async fn join_beside_a_frozen_member(deployment: &Deployment) -> (Node, Channel)
 #[test]
 fn frozen_non_subscriber_delays_the_topics_of_a_joiner_only_until_its_removal() {
     in_production(async |deployment| {
-        let (subscriber, joiner) = join_beside_a_frozen_member(deployment).await;
+        let (subscriber, joiner) = join_beside_a_frozen_member(deployment, secs(60)).await;
         let (outcome, took) = timed(joiner.topic("orders").publish_and_wait(&Bytes::new())).await;
         assert_eq!(outcome.unwrap().acknowledged, [subscriber.address()]);
         assert!(took < DETECTION_TIME, "{took:?}");
@@ -72,14 +72,20 @@ fn frozen_non_subscriber_delays_the_topics_of_a_joiner_only_until_its_removal() 
 #[test]
 fn frozen_non_subscriber_does_not_delay_the_state_of_a_topic() {
     in_production(async |deployment| {
-        let (subscriber, joiner) = join_beside_a_frozen_member(deployment).await;
+        // The member resumes before it would be removed, which would cause a gap too.
+        let (subscriber, joiner) = join_beside_a_frozen_member(deployment, secs(4)).await;
+        let view = joiner.view();
         // The provider now waits for a confirmation of the frozen member.
         subscriber.topic("other").publish(&Bytes::new()).await.unwrap();
         let mut orders = joiner.topic::<Bytes>("orders").subscribe().await;
         let (state, took) = timed(orders.fetch_state::<u8>(secs(30))).await;
         assert_eq!(state, Ok(Some(7)));
         assert!(took < ms(500), "{took:?}");
-        assert!(matches!(orders.next().await, Some(Item::Gap(_))));
+        let Some(Item::Gap(gap @ Gap::MemberLost { .. })) = orders.next().await else {
+            panic!("the subscription should get a gap for the frozen member");
+        };
+        assert!(gap.to_string().contains("contact with frozen"), "{gap}");
+        assert_eq!(joiner.view(), view);
     });
 }
 
