@@ -404,6 +404,29 @@ fn joiner_without_join_response_gets_messages_since_failover() {
     assert!(got.contains(&first) && got.contains(&second), "{got:?}");
 }
 
+/// K retransmits its view to J, which acknowledges it without having joined.
+#[test]
+fn jgroups_joiner_that_is_passed_over_gets_the_messages_since_its_admission() {
+    for seed in 0..4 {
+        let mut c = keyed_group(seed, |plan| plan, &["A"]);
+        c.start_java("J");
+        drop_messages(&mut c, Some("A"), "J", "GMS", "JOIN_RSP");
+        await_view_size(&mut c, &["A"], 2);
+        c.start("K");
+        await_view_size(&mut c, &["K"], 3);
+        let earlier = multicast(&mut c, "K");
+        drop_messages(&mut c, Some("J"), "K", "GMS", "JOIN_REQ");
+        c.crash("A");
+        await_view_size(&mut c, &["K"], 2);
+        c.run_for(SECOND);
+        c.clear_rules();
+
+        await_view_size(&mut c, &["J"], 2);
+        c.run_for(5 * SECOND);
+        assert!(delivered(&c, "J").contains(&earlier), "seed {seed}");
+    }
+}
+
 /// The joiners precede the members that have the view, but cannot succeed the coordinator.
 #[test]
 fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {
@@ -517,6 +540,31 @@ fn join_waits_at_most_three_seconds_for_a_merge_whose_peer_has_failed() {
         await_view_size(&mut c, &["A", "B", "J", "X"], 4);
     }
     assert!((1..16).contains(&failed_leaders));
+}
+
+/// The round trip is longer than the first merge waits for a response to its probes. Over TCP, it
+/// would also exceed the connection timeout.
+#[test]
+fn subgroups_merge_after_few_attempts_over_a_link_with_a_round_trip_of_seconds() {
+    let is_cancellation =
+        |event: &&EventKind| matches!(event, EventKind::Trace(Trace::Merge { step: "cancelled" }));
+    for seed in (0..14).step_by(2) {
+        let tolerates_delay = |plan: StackPlan| plan.with("VERIFY_SUSPECT2", "timeout", "10000");
+        let mut c = keyed_group(seed, tolerates_delay, &["A", "B", "X"]);
+        c.partition(&[&["A", "B"], &["X"]]);
+        await_view_size(&mut c, &["A", "B"], 2);
+        await_view_size(&mut c, &["X"], 1);
+        let slow = Link { delay: Duration::from_millis(1_100 + 100 * seed), ..Link::lan() };
+        for name in ["A", "B"] {
+            c.set_link(name, "X", slow);
+            c.set_link("X", name, slow);
+        }
+        c.heal();
+        let has_merged = c.run_until(60 * SECOND, |c| has_merged(c, "B") && has_merged(c, "X"));
+        assert!(has_merged, "seed {seed}");
+        let cancellations = events(&c, "A").filter(is_cancellation).count();
+        assert!((1..=2).contains(&cancellations), "seed {seed}: {cancellations}");
+    }
 }
 
 #[test]

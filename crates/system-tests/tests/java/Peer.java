@@ -14,6 +14,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Collectors;
 import org.jgroups.Address;
 import org.jgroups.BytesMessage;
@@ -47,7 +48,8 @@ import org.jgroups.util.NameCache;
  * <p>System properties: {@code peer.port} sets the port, {@code peer.mute} discards all outgoing
  * messages, {@code peer.wait} delays the connect until a line is read, and {@code peer.zone} adds a
  * key to the address and prints that key of every member after each view.
- * {@code peer.dropJoinResponsesOf} names a coordinator whose join responses are dropped.
+ * {@code peer.dropJoinResponsesOf} names a coordinator whose join responses are dropped, at most
+ * {@code peer.dropLimit} of them.
  */
 public class Peer implements Receiver {
     /** Shorter payloads are printed. Longer ones start with a sequence number and are checked. */
@@ -152,11 +154,13 @@ public class Peer implements Receiver {
 
     private static void dropJoinResponses(ProtocolStack stack, String coordinator) throws Exception {
         GMS gms = stack.findProtocol(GMS.class);
+        AtomicInteger left = new AtomicInteger(Integer.getInteger("peer.dropLimit", Integer.MAX_VALUE));
         DROP drop = new DROP().addUpFilter(message -> {
             GMS.GmsHeader header = message.getHeader(gms.getId());
             return header != null
                     && header.getType() == GMS.GmsHeader.JOIN_RSP
-                    && coordinator.equals(NameCache.get(message.getSrc()));
+                    && coordinator.equals(NameCache.get(message.getSrc()))
+                    && left.getAndDecrement() > 0;
         });
         stack.insertProtocol(drop, Position.BELOW, GMS.class);
     }

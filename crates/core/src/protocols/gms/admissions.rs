@@ -6,7 +6,7 @@
 //!
 //! [digest]: crate::Digest
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::wire::SeqnoPair;
@@ -16,16 +16,9 @@ use crate::{Digest, Uuid, ViewChange};
 /// while it creates the next view, so only the joiners of its last views can lack a response.
 const MAX_VIEWS: usize = 3;
 
-/// The joiners of other coordinators.
+/// The latest views of other coordinators that added members, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Admissions {
-    /// The latest views that added members, oldest first.
-    views: VecDeque<Admission>,
-    /// The joiners that this member has [passed over](super::successor_check). No member with a view
-    /// was admitted before them, so they need all multicasts. An acknowledgement does not remove an
-    /// entry, because a JGroups member acknowledges views before it has joined.
-    pub(super) passed_over: BTreeSet<Uuid>,
-}
+pub(super) struct Admissions(VecDeque<Admission>);
 
 #[derive(Debug)]
 struct Admission {
@@ -44,10 +37,10 @@ impl Admissions {
         if !joiners.is_empty()
             && let Some(digest) = digest()
         {
-            if self.views.len() == MAX_VIEWS {
-                self.views.pop_front();
+            if self.0.len() == MAX_VIEWS {
+                self.0.pop_front();
             }
-            self.views.push_back(Admission {
+            self.0.push_back(Admission {
                 joiners,
                 previous: previous.id.id,
                 view: view.id.id,
@@ -58,17 +51,17 @@ impl Admissions {
 
     /// Returns the digest of the view that added `joiner`.
     pub(super) fn digest_of(&self, joiner: Uuid) -> Option<&Digest> {
-        self.views.iter().rfind(|a| a.joiners.contains(&joiner)).map(|a| &a.digest)
+        self.0.iter().rfind(|a| a.joiners.contains(&joiner)).map(|a| &a.digest)
     }
 
     /// Returns the number of each view, with the last seqno that `local` had used before it.
     pub(super) fn sent_before_views(&self, local: Uuid) -> Vec<(u64, i64)> {
-        self.views.iter().filter_map(|a| Some((a.view, a.digest.get(local)?.received))).collect()
+        self.0.iter().filter_map(|a| Some((a.view, a.digest.get(local)?.received))).collect()
     }
 
     /// Lowers the entries of `sender` to its own [`Admissions::sent_before_views`].
     pub(super) fn correct(&mut self, sender: Uuid, sent_before_views: &[(u64, i64)]) {
-        for Admission { previous, digest, .. } in &mut self.views {
+        for Admission { previous, digest, .. } in &mut self.0 {
             if let Some(&(_, sent)) = sent_before_views.iter().find(|(view, _)| view > previous)
                 && let Some(pair) = digest.get(sender)
                 && (0..pair.delivered).contains(&sent)
@@ -80,8 +73,7 @@ impl Admissions {
 
     /// Forgets the joiners for which `keep` returns `false`.
     pub(super) fn retain(&mut self, keep: impl Fn(Uuid) -> bool) {
-        self.passed_over.retain(|m| keep(*m));
-        self.views.retain_mut(|admission| {
+        self.0.retain_mut(|admission| {
             admission.joiners.retain(|m| keep(*m));
             !admission.joiners.is_empty()
         });

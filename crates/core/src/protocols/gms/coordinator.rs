@@ -154,8 +154,7 @@ impl Gms {
             self.admissions.digest_of(joiner).is_some()
         });
         let own_first = self.joiner_digests.get(&joiner).map(Arc::as_ref);
-        let from_start = self.admissions.passed_over.contains(&joiner).then(Digest::default);
-        let first = self.admissions.digest_of(joiner).or(from_start.as_ref()).or(own_first);
+        let first = self.admissions.digest_of(joiner).or(own_first);
         if let (Some(digest), Some(first)) = (&mut digest, first) {
             // Members missing from the first digest joined later, so the joiner needs all their
             // messages.
@@ -232,7 +231,10 @@ impl Gms {
             for m in may_repeat_join.iter().chain(&next.joiners) {
                 self.joiner_digests.insert(*m, Arc::clone(digest));
             }
-            self.admissions.passed_over.extend(&self.requests.viewless);
+            // No member with a view was admitted before these, so they need all multicasts.
+            for m in &self.requests.viewless {
+                self.joiner_digests.insert(*m, Arc::default());
+            }
         }
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
@@ -322,10 +324,14 @@ impl Gms {
     /// Handles VIEW_ACK. That of a JGroups member does not name its view, and counts for the current
     /// one, as it does in JGroups.
     pub(super) fn receive_ack(&mut self, src: Uuid, ack: &wire::Message, cx: &mut Cx<'_>) {
-        self.joiner_digests.remove(&src);
-        // The sender has a view, so any queued join request of it is a retransmission from before
-        // it joined, and is discarded. If the sender has been removed since, it must return by a
-        // merge.
+        // A JGroups member acknowledges a retransmitted view even if it has not joined, so it may
+        // still need its digest.
+        if capabilities::is_rgroups(src) {
+            self.joiner_digests.remove(&src);
+        }
+        // A queued join request of a sender that has a view is a retransmission from before it
+        // joined. If the sender has been removed since, it must return by a merge. A sender without a
+        // view repeats its request.
         self.requests.withdraw_join(src);
         let mut is_current = true;
         for extension in ack.headers.extensions() {

@@ -37,6 +37,10 @@ impl Gms {
         let Some(current) = self.latest_view().cloned() else {
             // This member is still joining. It cannot install the view without the digest in
             // JOIN_RSP, which has not arrived yet.
+            if !is_rgroups(cx.local()) && !msg.is_multicast() {
+                // An emulated JGroups member acknowledges it anyway, as `GMS.handle` does.
+                cx.send_down(payload::view_ack(src, u64::MAX));
+            }
             return self.view_before_response(src, cx);
         };
         let Some(announced) = payload::read_view(&msg.body) else {
@@ -195,6 +199,7 @@ impl Gms {
         }
         // A merge has just heard from all its members.
         self.overdue.retain(|m| view.contains(*m) && !view.is_merge());
+        self.merge_backoff.on_view(view);
         self.view_retransmitted = false;
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));

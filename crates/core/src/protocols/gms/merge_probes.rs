@@ -4,16 +4,50 @@
 //! are in different views, so no failure detector monitors one for the other. If a merge is slow,
 //! each therefore probes the members that it waits for. The probe is a discovery request, which a
 //! JGroups member answers too.
+//!
+//! The round trip to such a member is unknown, and may exceed the wait for a response. Each merge
+//! therefore waits longer for a member that earlier merges have given up.
 
 use super::Gms;
-use crate::{Cx, Dir, DiscoveryEvent, Found, Mark, Purpose, Time, Uuid, VecMap};
+use crate::{Cx, Dir, DiscoveryEvent, Found, Mark, Purpose, Time, Uuid, VecMap, View};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 /// `merge_timeout` divided by this is the delay before the first probe, and between probes.
 const INTERVAL_DIVISOR: u32 = 10;
-/// The number of consecutive probes without a response after which a member counts as failed.
-const MAX_UNANSWERED: u8 = 3;
+/// The number of intervals without a response after which the first merge gives up a member. Each later
+/// merge waits as many more.
+const PATIENCE: usize = 4;
+/// The number of failures that [`MergeBackoff`] remembers.
+const MAX_FAILURES: usize = 256;
+
+/// The members that merges have given up, once for each time and oldest first.
+#[derive(Debug, Default)]
+pub(super) struct MergeBackoff(VecDeque<Uuid>);
+
+impl MergeBackoff {
+    /// Returns the number of consecutive probes without a response after which `member` counts as failed.
+    fn max_unanswered(&self, member: Uuid) -> usize {
+        let failures = self.0.iter().filter(|m| **m == member).count();
+        // The first interval precedes the first probe.
+        PATIENCE * (failures + 1) - 1
+    }
+
+    fn record_failure(&mut self, member: Uuid) {
+        if self.0.len() == MAX_FAILURES {
+            self.0.pop_front();
+        }
+        self.0.push_back(member);
+    }
+
+    /// Forgets the members that have merged into `view`.
+    pub(super) fn on_view(&mut self, view: &View) {
+        if view.is_merge() {
+            self.0.retain(|m| !view.contains(*m));
+        }
+    }
+}
 
 /// The probes of one merge.
 #[derive(Debug)]
@@ -22,7 +56,7 @@ pub(super) struct MergeProbes {
     /// When the next probes are sent.
     pub(super) due: Time,
     /// The number of probes that each member has been sent since its last response.
-    unanswered: VecMap<Uuid, u8>,
+    unanswered: VecMap<Uuid, usize>,
 }
 
 impl MergeProbes {
@@ -38,10 +72,11 @@ impl MergeProbes {
     }
 
     /// Probes the `awaited` members. Returns those that count as failed, which are not probed.
-    fn send(&mut self, awaited: Vec<Uuid>, cx: &mut Cx<'_>) -> Vec<Uuid> {
+    fn send(&mut self, awaited: Vec<Uuid>, backoff: &MergeBackoff, cx: &mut Cx<'_>) -> Vec<Uuid> {
         self.due = cx.now + self.interval;
-        let (failed, probed): (Vec<Uuid>, Vec<Uuid>) =
-            awaited.into_iter().partition(|m| self.unanswered.get(m) == Some(&MAX_UNANSWERED));
+        let has_failed =
+            |m: &Uuid| self.unanswered.get(m).is_some_and(|n| *n >= backoff.max_unanswered(*m));
+        let (failed, probed): (Vec<Uuid>, Vec<Uuid>) = awaited.into_iter().partition(has_failed);
         for member in &probed {
             *self.unanswered.entry(*member).or_default() += 1;
         }
@@ -62,8 +97,9 @@ impl Gms {
         };
         let leader = merging.leader;
         let awaited = merging.awaited_peers(cx.local());
-        for member in merging.probes.send(awaited, cx) {
+        for member in merging.probes.send(awaited, &self.merge_backoff, cx) {
             cx.mark(Mark::MergePeerFailed);
+            self.merge_backoff.record_failure(member);
             if member == leader {
                 self.cancel_merge(cx);
             } else {

@@ -62,6 +62,7 @@ use self::holding::{Limits, NonMemberUnicasts};
 use self::join_history::JoinHistory;
 use self::leave_responses::LeaveResponses;
 use self::leaving::Leave;
+use self::merge_probes::MergeBackoff;
 use self::merging::MergeState;
 use self::pending::PendingView;
 use self::requests::Requests;
@@ -94,7 +95,7 @@ attributes! {
         leave_timeout: Duration = Duration::from_secs(1),
         /// How long the merge leader waits for the subgroups. Each subgroup waits half as long for
         /// its members, and a merge is cancelled after twice this time. A participant that answers
-        /// no probe is given up after 0.4 times this time. Default 5 s.
+        /// no probe is given up after 0.4 times this time, or later if that has happened before. Default 5 s.
         merge_timeout: Duration = Duration::from_secs(5),
         /// How long the coordinator waits for the members to acknowledge a view before it proceeds.
         /// A member that exceeds it is not awaited again until it has caught up. Default 2 s.
@@ -208,7 +209,8 @@ pub struct Gms {
     /// The members that have let a round of acknowledgements time out, and have not caught up since.
     /// Later rounds do not wait for them.
     overdue: BTreeSet<Uuid>,
-    /// As coordinator: the digest sent to each joiner, kept until the joiner acknowledges a view.
+    /// As coordinator: the digest sent to each joiner. It is kept until an rgroups joiner acknowledges a
+    /// view, and until a JGroups joiner leaves.
     joiner_digests: VecMap<Uuid, Arc<Digest>>,
     /// The same for the latest joiners of other coordinators.
     admissions: Admissions,
@@ -226,6 +228,7 @@ pub struct Gms {
     /// The merge in which this member currently participates.
     merging: Option<MergeState>,
     merge_counter: i32,
+    merge_backoff: MergeBackoff,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
     /// The representative and the merge whose digest request this member has answered last.
@@ -597,8 +600,6 @@ impl Protocol for Gms {
         out("views_not_synchronous", c.not_synchronous);
         out("join_digests_sent", c.join_digests);
         out("merge_digests_sent", c.merge_digests);
-        // These digests are kept only until a joiner acknowledges its view or a pending view is
-        // installed.
         let waiting = self.pending.as_ref().map_or(0, PendingView::digests);
         out("retained_digests", self.joiner_digests.len() as u64 + waiting);
         out("held_bytes", self.held.bytes());
@@ -645,7 +646,10 @@ impl Protocol for Gms {
             check.require(self.merging.is_none(), "no merge is running");
             check.require(self.held.bytes() == 0, "no unicast is held");
             check.empty(self.requests.len(), "membership requests");
-            check.empty(self.joiner_digests.len(), "digests of joiners");
+            let joiners = || self.joiner_digests.keys();
+            check.only_members(joiners(), "joiners with a digest");
+            let rgroups_joiners = joiners().filter(|m| crate::types::capabilities::is_rgroups(**m));
+            check.empty(rgroups_joiners.count(), "digests of rgroups joiners");
             check.empty(self.deferred_joiners.len(), "deferred joiners");
             check.empty(self.requests.viewless.len(), "members without a view");
             check.only_members(self.overdue.iter(), "members with overdue acknowledgements");
