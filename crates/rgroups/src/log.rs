@@ -85,3 +85,17 @@ macro_rules! log {
 }
 
 pub(crate) use log;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use tracing::subscriber::{NoSubscriber, with_default};
+
+    #[test]
+    fn record_without_a_subscriber_is_not_emitted() {
+        let (emitted, emissions) = mpsc::channel();
+        let emit = move || emitted.send(()).unwrap();
+        with_default(NoSubscriber::new(), || super::defer(emit));
+        assert_eq!(emissions.recv(), Err(mpsc::RecvError));
+    }
+}

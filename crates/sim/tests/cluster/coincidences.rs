@@ -427,6 +427,18 @@ fn jgroups_joiner_that_is_passed_over_gets_the_messages_since_its_admission() {
     }
 }
 
+#[test]
+fn coordinator_drops_the_digests_of_jgroups_joiners_after_a_round_of_stable() {
+    let mut c = keyed_group(0, |plan| plan, &["A"]);
+    for (name, size) in [("I", 2), ("J", 3)] {
+        c.start_java(name);
+        await_view_size(&mut c, &["A", name], size);
+    }
+    assert!(c.gauge("A", "retained_digests") >= 2);
+    // STABLE keeps one digest during a round.
+    assert!(c.run_until(120 * SECOND, |c| c.gauge("A", "retained_digests") <= 1));
+}
+
 /// The joiners precede the members that have the view, but cannot succeed the coordinator.
 #[test]
 fn group_replaces_a_coordinator_whose_successors_lack_their_join_response() {

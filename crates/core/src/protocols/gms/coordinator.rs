@@ -351,6 +351,12 @@ impl Gms {
         }
     }
 
+    /// Drops the digests of the JGroups members in `stable`. They have reported to STABLE, which they do
+    /// only once they have joined.
+    pub(super) fn on_stability(&mut self, stable: &Digest) {
+        self.joiner_digests.retain(|m, _| capabilities::is_rgroups(*m) || stable.get(*m).is_none());
+    }
+
     /// Stops waiting for `member`, which has acknowledged the view or never will.
     pub(super) fn stop_awaiting_ack(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if self.acks.as_mut().is_some_and(|round| round.missing.remove(&member)) {

@@ -210,7 +210,7 @@ pub struct Gms {
     /// Later rounds do not wait for them.
     overdue: BTreeSet<Uuid>,
     /// As coordinator: the digest sent to each joiner. It is kept until an rgroups joiner acknowledges a
-    /// view, and until a JGroups joiner leaves.
+    /// view, and until a JGroups joiner takes part in a round of STABLE or leaves.
     joiner_digests: VecMap<Uuid, Arc<Digest>>,
     /// The same for the latest joiners of other coordinators.
     admissions: Admissions,
@@ -489,6 +489,10 @@ impl Protocol for Gms {
                     merging.probes.record_responses(members);
                 }
                 self.on_successor_responses(members, cx);
+            }
+            (Dir::Up, Event::Stability(crate::StabilityEvent::StableEverywhere(stable))) => {
+                self.on_stability(stable);
+                return Flow::Pass;
             }
             (Dir::Up, Event::Failure(FailureEvent::SuccessorAwaited)) => {
                 self.schedule_successor_check(cx)
