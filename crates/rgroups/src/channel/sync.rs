@@ -96,7 +96,7 @@ impl Default for AckOptions {
 /// [`Topic::publish_and_wait`](crate::topic::Topic::publish_and_wait).
 ///
 /// Every member that was waited for is in exactly one of `acknowledged`, `not_subscribed`, `failed`,
-/// `left` and `missing`.
+/// `left` and `missing`. The order within a list is unspecified.
 ///
 /// # Earlier messages
 ///

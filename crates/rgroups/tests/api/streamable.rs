@@ -5,6 +5,7 @@ use crate::warnings;
 use rgroups::rpc::{CallOptions, ValueCall};
 use rgroups::streamable::{Class, Decoder, Streamable};
 use rgroups::{AckOptions, Event, Message, ObjectValue, SendError};
+use std::collections::BTreeSet;
 use tokio::time::sleep;
 
 const DECODERS: &[Decoder] = &[Decoder::magic(1900, |r| r.take(4, "trace").map(drop))];
@@ -36,7 +37,8 @@ fn header_without_a_decoder_is_skipped_as_failed_and_returns_credit() {
             a.send(traced(len)).await.unwrap();
         }
         let outcome = a.send_and_wait(traced(1), AckOptions::default()).await.unwrap();
-        assert_eq!(outcome.acknowledged, [a.address(), readers[0].0.address()]);
+        let acknowledged = BTreeSet::from_iter(outcome.acknowledged);
+        assert_eq!(acknowledged, [a.address(), readers[0].0.address()].into());
         assert_eq!(outcome.failed, [readers[1].0.address()]);
         let expected = [Ok(Some("abcd".into())), Err(Class::Magic(1900))];
         for ((channel, reader), expected) in readers.into_iter().zip(expected) {

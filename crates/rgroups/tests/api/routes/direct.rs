@@ -9,6 +9,7 @@ use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item, Subscription, Topic, TopicError};
 use rgroups::{AckOptions, Channel, ChannelBuilder, CloseError, Config, SyncLevel};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::{sleep, timeout};
@@ -247,7 +248,8 @@ fn dead_non_subscriber_delays_no_acknowledgement() {
             let orders = topic(&a, "orders");
             let outcome = orders.publish_and_wait_with(&filled(10), options).await.unwrap();
             assert_eq!(outcome.acknowledged, [b.address()], "{level:?}");
-            assert_eq!(outcome.not_subscribed, [a.address(), c.address()], "{level:?}");
+            let not_subscribed = BTreeSet::from_iter(outcome.not_subscribed.iter().copied());
+            assert_eq!(not_subscribed, [a.address(), c.address()].into(), "{level:?}");
             assert!(outcome.is_success(), "{outcome:?}");
         }
         assert!(net.elapsed() - began < ms(100), "{:?}", net.elapsed() - began);

@@ -3,6 +3,7 @@
 use super::{CAPACITY, SIZE, pair, value};
 use crate::simulated::{begin, join, ms, secs, simulate, simulate_topics, start};
 use rgroups::topic::{Subscription, TopicError};
+use std::collections::BTreeSet;
 use tokio::time::{sleep, timeout};
 
 /// Returns the topics and values of the messages that have arrived, in the order of their topics.
@@ -91,7 +92,7 @@ fn subscribe_within_an_interest_waits_for_no_member() {
         assert_eq!(value(room.next().await), Ok(1));
 
         let unread = a.topic::<u8>("room/2").publish_and_wait(&2).await.unwrap();
-        assert_eq!(unread.not_subscribed, [a.address(), b.address()]);
+        assert_eq!(BTreeSet::from_iter(unread.not_subscribed), [a.address(), b.address()].into());
     });
 }
 
