@@ -200,3 +200,14 @@ pub fn fork_of(m: &wire::Message) -> Option<(&str, &str)> {
     let Header::Fork(fork) = m.headers.get(ProtId::FORK)? else { return None };
     Some((fork.stack.as_deref().unwrap_or_default(), fork.channel.as_deref().unwrap_or_default()))
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::stack::tombstone;
+
+    /// Otherwise the application would get an empty message instead of the report of a loss.
+    #[test]
+    fn clone_of_a_tombstone_is_a_tombstone() {
+        assert!(tombstone::of_lost_multicasts().clone().is_tombstone);
+    }
+}

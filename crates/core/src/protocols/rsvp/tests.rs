@@ -614,6 +614,18 @@ fn topic_message(topic: &str) -> wire::Message {
 }
 
 #[test]
+fn receiver_counts_the_failures_that_it_reports() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    let op = send(&mut c, small_multicast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    consume_as(&mut c, 1, crate::Disposition::Failed);
+    c.step();
+    assert_eq!(c.outcome(0, op).map(|o| o.failed.len()), Some(1));
+    assert_eq!([0, 1].map(|i| c.gauge(i, "RSVP", "callbacks_failed")), [0, 1]);
+}
+
+#[test]
 fn failure_on_an_idle_topic_is_reported_after_traffic_on_many_others() {
     let mut c = cluster(2);
     c.consuming[1] = false;

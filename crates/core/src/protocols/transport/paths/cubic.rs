@@ -232,6 +232,18 @@ mod tests {
         assert!(cubic.window().abs_diff(700_000) < 1_000, "{cubic:?}");
     }
 
+    #[test]
+    fn senders_share_the_minimum_window_only_if_there_are_more_than_two() {
+        let mut cubic = Cubic::new(1_000);
+        assert!(!cubic.is_incast());
+        for (senders, is_incast, minimum) in
+            [(1, false, 12_000.0), (4, true, 6_000.0), (2, false, 12_000.0)]
+        {
+            cubic.set_senders(senders);
+            assert_eq!((cubic.is_incast(), cubic.minimum()), (is_incast, minimum), "{senders}");
+        }
+    }
+
     fn rtt_of(samples: &[u64]) -> RttEstimator {
         let mut rtt = RttEstimator::default();
         samples.iter().for_each(|micros| rtt.update(Duration::from_micros(*micros)));
