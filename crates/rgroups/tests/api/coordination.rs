@@ -262,6 +262,25 @@ fn client_reports_a_counter_that_all_voters_have_lost() {
 }
 
 #[test]
+fn dropping_a_guard_or_acquire_releases_the_lock() {
+    simulate(async |net| {
+        let (_, [a, b]) = start(&net, voter).await;
+        let (a, b) = (a.lock("l"), b.lock("l"));
+        let guard = a.lock().await.expect("acquired");
+        assert_eq!(failure(b.try_lock(ms(0)).await), ErrorKind::Held);
+        assert_eq!(failure(b.try_lock(ms(50)).await), ErrorKind::Held);
+
+        // Cancel one request before the voters have queued it, and one afterwards.
+        assert!(timeout(ms(0), b.lock()).await.is_err());
+        assert!(timeout(ms(50), b.lock()).await.is_err());
+        drop(guard);
+
+        let guard = b.try_lock(TIMEOUT).await.expect("no cancelled request holds the lock");
+        assert_eq!(guard.unlock().await, Ok(()));
+    });
+}
+
+#[test]
 fn slow_grant_is_not_reported_as_a_held_lock() {
     simulate(async |net| {
         let (_, [_a, b]) = start_leader_first(&net, voter).await;

@@ -56,27 +56,6 @@ fn lock_is_exclusive_over_tcp() {
 }
 
 #[test]
-fn dropping_a_guard_or_acquire_releases_the_lock() {
-    let members = voters(Kind::InProcess, 2);
-    let (a, b) = (members[0].ch.lock("l"), members[1].ch.lock("l"));
-    block_on(async {
-        let guard = a.lock().await.expect("acquired");
-        assert_eq!(failure(b.try_lock(Duration::ZERO).await), Some(ErrorKind::Held));
-        let short = Duration::from_millis(50);
-        assert_eq!(failure(b.try_lock(short).await), Some(ErrorKind::Held));
-        // Cancel a pending acquire.
-        {
-            let mut cancelled = pin!(b.lock());
-            let waits = poll_fn(|cx| Poll::Ready(cancelled.as_mut().poll(cx).is_pending())).await;
-            assert!(waits);
-        }
-        drop(guard);
-        let guard = b.lock().await.expect("acquired");
-        assert_eq!(guard.unlock().await, Ok(()));
-    });
-}
-
-#[test]
 fn lock_of_killed_holder_can_be_reacquired() {
     let members = voters(Kind::Tcp, 3);
     let first = block_on(members[0].ch.lock("l").lock()).expect("acquired");
