@@ -5,7 +5,9 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::simulated::{is_available, join, ms, secs, setting, size, until};
+use crate::simulated::{
+    check_at_rest_after_crashes, is_available, join, ms, secs, setting, size, until,
+};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item};
@@ -314,7 +316,7 @@ fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
         for channel in members.iter().flatten() {
             check_final_state(&apps[0], channel).await;
         }
-        net.check_at_rest().await;
+        check_at_rest_after_crashes(&net).await;
         assert_eq!(observed().violations, [] as [&str; 0]);
         std::mem::take(&mut observed().history)
     })

@@ -82,6 +82,15 @@ pub(crate) fn until(mut condition: impl FnMut() -> bool) -> impl Future<Output =
     }
 }
 
+/// Like [`TestNet::check_at_rest`], for a run in which members have crashed.
+///
+/// UNICAST3 retransmits to a crashed member for 60 s, and UDP then keeps the path to it for up to
+/// 20 s. Together they exceed the minute that the check waits.
+pub(crate) async fn check_at_rest_after_crashes(net: &TestNet) {
+    sleep(secs(25)).await;
+    net.check_at_rest().await;
+}
+
 pub(crate) fn size(channel: &Channel) -> usize {
     channel.view().members().len()
 }

@@ -7,7 +7,7 @@ mod transactions;
 
 use super::history::{Call, Grant, History, Record, Tick};
 use crate::random_network::Network;
-use crate::simulated::{ms, secs};
+use crate::simulated::{check_at_rest_after_crashes, ms, secs};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, ConnectError, CoordinationErrorKind, MapEvent, StoreId, StoreStatus};
 use rgroups_core::Rng;
@@ -610,7 +610,7 @@ impl Run {
         self.app.shared().is_resting = true;
         // A broken invariant panics, which would hide the report of an earlier problem.
         if self.app.shared().history.problems.is_empty() {
-            self.app.net.check_at_rest().await;
+            check_at_rest_after_crashes(&self.app.net).await;
         }
     }
 
