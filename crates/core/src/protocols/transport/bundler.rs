@@ -10,7 +10,7 @@ use crate::types::message_run::Order;
 use crate::wire::{Address, Flags, Payloads, RunStart};
 use crate::{Message, MessageRun, Uuid};
 
-use alloc::vec::Vec;
+use alloc::vec::{IntoIter, Vec};
 use bytes::Bytes;
 use core::net::SocketAddr;
 
@@ -223,7 +223,8 @@ impl Bundler {
             return closed;
         }
         let mut seqno = first;
-        for payload in run.payloads.into_vec() {
+        let mut rest = run.payloads.into_vec().into_iter();
+        while let Some(payload) = rest.next() {
             let len = start.listed_len(seqno, &payload);
             match index.map(|i| &mut self.open[i].1) {
                 Ok(open)
@@ -245,6 +246,9 @@ impl Bundler {
                 }
             }
             seqno = seqno.wrapping_add(1);
+            if let Ok(i) = index {
+                seqno = self.open[i].1.extend_run(seqno, &mut rest, self.max_size);
+            }
         }
         closed
     }
@@ -315,6 +319,24 @@ impl OpenFrame {
                 self.split_run().extend(one);
             }
         }
+    }
+
+    /// If the frame holds a run, moves as many payloads from `rest` into it as fit into `max_size`
+    /// bytes. They must continue that run, starting at `seqno`. Returns the next seqno.
+    fn extend_run(&mut self, mut seqno: i64, rest: &mut IntoIter<Bytes>, max_size: usize) -> i64 {
+        let Content::Run(start, payloads) = &mut self.content else { return seqno };
+        let mut count = 0;
+        for payload in rest.as_slice().iter().take(MAX_FRAME_MESSAGES - payloads.len()) {
+            let size = self.size + start.listed_len(seqno, payload);
+            if size > max_size {
+                break;
+            }
+            self.size = size;
+            seqno = seqno.wrapping_add(1);
+            count += 1;
+        }
+        payloads.extend(rest.take(count));
+        seqno
     }
 
     /// Returns the frame's messages, after splitting a run into individual messages.
@@ -395,6 +417,49 @@ mod tests {
             .add(Target::Group, payload(100), &src, b"test", &mut SpareLists::default())
             .unwrap();
         assert_eq!(closed.content.len(), 1);
+    }
+
+    /// Adds `payloads` in runs of `run_len`, and returns each frame's first seqno, payloads and size.
+    fn bundle_runs(
+        payloads: &[Bytes],
+        run_len: usize,
+        max_size: usize,
+    ) -> Vec<(i64, Payloads, usize)> {
+        let mut bundler = Bundler::new(max_size);
+        let mut frames = Vec::new();
+        // The encoded seqno gets longer at 256.
+        let mut seqno = 250;
+        for chunk in payloads.chunks(run_len) {
+            let mut run = MessageRun::sent(id(1), chunk.iter().cloned().collect());
+            run.numbers = Some((ProtId::NAKACK2, seqno));
+            frames.extend(bundler.add_run(Target::Group, run, &Bytes::from_static(b"test")));
+            seqno += chunk.len() as i64;
+        }
+        frames.extend(bundler.close(Target::Group));
+        let describe = |frame: ClosedFrame| match frame.content {
+            Content::Run(start, payloads) => (start.first, payloads, frame.size),
+            Content::Messages(_) => panic!("the run was split"),
+        };
+        frames.into_iter().map(describe).collect()
+    }
+
+    #[test]
+    fn frames_do_not_depend_on_the_length_of_the_runs() {
+        let payloads: Vec<Bytes> = (0..20).map(|n| vec![n; usize::from(n) * 7].into()).collect();
+        for max_size in 100..600 {
+            let expected = bundle_runs(&payloads, 1, max_size);
+            for run_len in [3, 20] {
+                assert_eq!(bundle_runs(&payloads, run_len, max_size), expected, "{max_size} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn long_run_is_cut_at_the_message_limit() {
+        let payloads = vec![Bytes::new(); MAX_FRAME_MESSAGES + 2];
+        let frames = bundle_runs(&payloads, payloads.len(), usize::MAX);
+        let lengths: Vec<usize> = frames.iter().map(|(_, payloads, _)| payloads.len()).collect();
+        assert_eq!(lengths, [MAX_FRAME_MESSAGES, 2]);
     }
 
     #[test]
