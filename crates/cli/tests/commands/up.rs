@@ -217,3 +217,23 @@ fn up_reports_the_timers_that_it_shortens() {
     let expected = ["MERGE3.min_interval=1s", "MERGE3.max_interval=2s", "FD_ALL3.interval=1s"];
     assert_eq!(timers["shortened"], serde_json::json!(expected));
 }
+
+#[test]
+fn members_use_the_shortened_timers_and_the_given_settings() {
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
+    let port = free.expect("a free port").port().to_string();
+    let args = [
+        "--nodes=1",
+        "-DFD_ALL3.timeout=7s",
+        "-DUDP.diag.enabled=true",
+        "-DUDP.diag.enable_tcp=true",
+        &format!("-DUDP.diag.port={port}"),
+    ];
+    let mut up = Up::start(&Net::udp(RGROUPS), "settings", &args);
+    up.view("A", &["A"]);
+    let probe = ["probe", "props", "--addr", "127.0.0.1", "--port", &port, "--port-range", "0"];
+    let answer = RGROUPS.run(&probe);
+    let detector = answer.stdout.iter().find(|line| line.contains("FD_ALL3"));
+    let detector = detector.unwrap_or_else(|| panic!("{answer:?}"));
+    assert!(detector.contains("timeout=7000ms, interval=1000ms"), "{detector}");
+}
