@@ -1,6 +1,6 @@
 # Build from the root of the repository:
 #   docker build -f deploy/Dockerfile -t rgroups:0.1.0 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # Optional cargo features, such as `standard`, `kubernetes` or `full`. DNS discovery and cluster keys need none.
 ARG FEATURES=""
 WORKDIR /src

@@ -36,7 +36,6 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install nightly --profile minimal
       - run: cargo install --locked cargo-fuzz
       - name: Continue with the corpus of the last run
         uses: actions/cache@v4

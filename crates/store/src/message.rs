@@ -26,17 +26,15 @@ const VERSION: u8 = 3;
 const MAX_PREDECESSORS: usize = 32;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
-    postcard::to_allocvec(value).expect("all sequences have a known length").into()
+    postcard::to_vec(value).expect("all sequences have a known length").into()
 }
 
 pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
-    let size = postcard::ser_flavors::Size::default();
-    postcard::serialize_with_flavor(value, size).expect("all sequences have a known length")
+    postcard::serialized_size(value).expect("all sequences have a known length")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(value)
+    postcard::from_bytes_exact(bytes).ok()
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

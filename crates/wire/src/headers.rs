@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 /// [decoded](crate::Frame::decode_for).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Headers {
-    list: SmallVec<[(ProtId, Header); 2]>,
+    list: SmallVec<(ProtId, Header), 2>,
 }
 
 impl Headers {

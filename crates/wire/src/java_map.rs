@@ -210,7 +210,8 @@ pub fn read(stream: &Bytes) -> Decoded<Vec<(Value, Value)>> {
         streams.insert(object, stream.clone());
         Ok(Value::Java(stream))
     };
-    elements.chunks_exact(2).map(|entry| Ok((extract(entry[0])?, extract(entry[1])?))).collect()
+    let (entries, _) = elements.as_chunks();
+    entries.iter().map(|&[key, value]| Ok((extract(key)?, extract(value)?))).collect()
 }
 
 /// Returns the class name of the object in a stream, even if its data is malformed.

@@ -118,9 +118,9 @@ pub struct Prefix<'a>(&'a [u8]);
 impl Prefix<'_> {
     /// Returns the [key](Route::key) of its route.
     #[must_use]
-    pub fn key(self) -> SmallVec<[u8; 64]> {
-        let mut key = SmallVec::from_slice(&[RouteKind::Prefix as u8, self.0.len() as u8]);
-        key.extend_from_slice(self.0);
+    pub fn key(self) -> SmallVec<u8, 64> {
+        let mut key = SmallVec::from([RouteKind::Prefix as u8, self.0.len() as u8]);
+        key.extend(self.0);
         key
     }
 }
@@ -369,7 +369,7 @@ impl RouteControl {
     /// Encodes a control frame.
     #[must_use]
     pub fn to_frame(&self) -> Bytes {
-        let body = postcard::to_allocvec(self).expect("postcard supports all fields");
+        let body = postcard::to_vec(self).expect("postcard supports all fields");
         let route = &[RouteKind::Control as u8, 0];
         RouteFrame { route, echo: true, headers: &[], body: &body }.to_bytes()
     }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// The payloads of a run, one per message. A single payload needs no allocation.
-pub type Payloads = SmallVec<[Bytes; 1]>;
+pub type Payloads = SmallVec<Bytes, 1>;
 
 /// The fields shared by all messages of a run, and the first seqno.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -302,7 +302,7 @@ impl RunStart {
             let start = packet.len() - rest.len();
             m = &rest[len..];
             if count == 1 {
-                break Payloads::from_buf([packet.slice(start..start + len)]);
+                break Payloads::from([packet.slice(start..start + len)]);
             }
             payloads.push(packet.slice(start..start + len));
             if payloads.len() == count {
@@ -339,23 +339,23 @@ impl RunStart {
         let cluster = packet.slice_ref(cluster);
         let fragment = Some(fragment);
         let start = RunStart { src, cluster, prot, first, wrapped: false, dest, fragment };
-        Some((start, Payloads::from_buf([packet.slice_ref(payload)])))
+        Some((start, Payloads::from([packet.slice_ref(payload)])))
     }
 }
 
 /// The bytes between the seqno of a message and its payload length: the rest of a unicast header,
 /// and the transport header.
-struct Trailer(SmallVec<[u8; 64]>);
+struct Trailer(SmallVec<u8, 64>);
 
 impl Trailer {
     fn new(dest: Option<RunDest>, cluster: &[u8]) -> Self {
         let cluster = &cluster[..cluster.len().min(i16::MAX as usize)];
         let ([p0, p1, m0, m1], [n0, n1]) = (TP_PREFIX, (cluster.len() as i16).to_be_bytes());
         let mut bytes = match dest.map(|dest| dest.conn_id.to_be_bytes()) {
-            Some([c0, c1]) => SmallVec::from_slice(&[c0, c1, 0, p0, p1, m0, m1, n0, n1]),
-            None => SmallVec::from_slice(&[p0, p1, m0, m1, n0, n1]),
+            Some([c0, c1]) => SmallVec::from([c0, c1, 0, p0, p1, m0, m1, n0, n1]),
+            None => SmallVec::from([p0, p1, m0, m1, n0, n1]),
         };
-        bytes.extend_from_slice(cluster);
+        bytes.extend(cluster);
         bytes.push(0);
         Self(bytes)
     }

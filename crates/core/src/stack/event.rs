@@ -399,11 +399,11 @@ pub struct Addressed {
     /// The hash of the topic, unless a higher layer has made its frame unreadable.
     pub route: Option<RouteHash>,
     /// The hashes of its prefixes.
-    pub prefixes: SmallVec<[RouteHash; 2]>,
+    pub prefixes: SmallVec<RouteHash, 2>,
     /// The id of the send, if the message is synchronous.
     pub id: Option<u64>,
     /// The addressees that want the topic.
-    pub subscribers: SmallVec<[Uuid; 4]>,
+    pub subscribers: SmallVec<Uuid, 4>,
     /// The other addressees, which get a synchronous message because they have not confirmed earlier ones.
     pub former: Vec<Uuid>,
 }

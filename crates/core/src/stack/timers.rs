@@ -23,7 +23,7 @@ const RECENT: usize = 4;
 pub struct Timers {
     /// The latest timers, oldest first. Most are deadlines of operations, and are disarmed before they
     /// have to be indexed.
-    recent: SmallVec<[(Id, Slot); RECENT]>,
+    recent: SmallVec<(Id, Slot), RECENT>,
     /// The other timers, in firing order.
     due: BTreeMap<Slot, Id>,
     /// The reverse index of `due`.

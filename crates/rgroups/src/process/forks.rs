@@ -106,7 +106,7 @@ mod handlers {
     extern "C" fn in_parent() {
         // Some C libraries call this for a fork that began before the handlers were installed.
         let _ =
-            FORKING.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |forks| forks.checked_sub(1));
+            FORKING.try_update(Ordering::SeqCst, Ordering::SeqCst, |forks| forks.checked_sub(1));
     }
 
     extern "C" fn in_child() {

@@ -345,7 +345,7 @@ fn caller_with_a_short_timeout_does_not_postpone_a_handover() {
         // Calls start at fixed times, so that a pause does not align them.
         let call_forever = async |number: u32| {
             let (index, is_slow) = (number % COUNT, number < COUNT);
-            for round in 0.. {
+            for round in 0..usize::MAX {
                 let clients = cluster.clients.clone();
                 let hop = hop(0, index, if is_slow { 1 + round % 16 } else { 0 }, Via::OwnTask);
                 let (millis, timeout) = if is_slow { (600, secs(10)) } else { (0, ms(100)) };

@@ -255,7 +255,7 @@ impl Member {
 
 /// Decodes the messages of a state: a count followed by that many ids.
 fn contents(state: &[u8]) -> Vec<MessageId> {
-    let read_u32 = |c: &[u8]| c.try_into().map(u32::from_be_bytes).unwrap_or(u32::MAX);
-    let Some((n, rest)) = state.split_at_checked(4) else { return Vec::new() };
-    rest.chunks_exact(4).take(read_u32(n) as usize).map(|c| MessageId(read_u32(c))).collect()
+    let ([count, ids @ ..], _) = state.as_chunks() else { return Vec::new() };
+    let count = u32::from_be_bytes(*count) as usize;
+    ids.iter().take(count).map(|id| MessageId(u32::from_be_bytes(*id))).collect()
 }

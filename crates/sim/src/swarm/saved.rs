@@ -58,11 +58,8 @@ impl fmt::Display for Configuration {
             ("state_window", t.state_window),
             ("bandwidth", link.bandwidth),
             ("queue", link.queue),
-            ("mtu", Some(link.mtu as u64).filter(|_| link.mtu != Link::lan().mtu)),
-            (
-                "path_mtu",
-                Some(link.path_mtu as u64).filter(|_| link.path_mtu != Link::lan().path_mtu),
-            ),
+            ("mtu", (link.mtu != Link::lan().mtu).then_some(link.mtu as u64)),
+            ("path_mtu", (link.path_mtu != Link::lan().path_mtu).then_some(link.path_mtu as u64)),
             ("state_padding", Some(self.padding as u64).filter(|p| *p > 0)),
             ("largest_payload", Some(self.largest as u64)),
         ] {

@@ -107,7 +107,8 @@ fn replay(content: &[u8], generation: Generation) -> Result<Changes> {
     let mut changes = Changes::default();
     let mut first = 0;
     let mut payload = Vec::new();
-    for (index, bytes) in content.chunks_exact(SECTOR_BYTES).enumerate() {
+    let (sectors, _) = content.as_chunks::<SECTOR_BYTES>();
+    for (index, bytes) in sectors.iter().enumerate() {
         let sector = Sector::decode(bytes, generation.salt, index).ok_or_else(|| damaged(index))?;
         if sector.generation > generation.number {
             let why = format!(

@@ -127,7 +127,7 @@ pub(crate) async fn run_instance(name: &str, data_dir: &str) {
         let (channel, counts) = (channel.clone(), Arc::clone(&counts));
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(OPERATION_INTERVAL);
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 ticks.tick().await;
                 let outcome = workload.run_once(&channel, number).await;
                 if let Err(error) = &outcome {

@@ -83,7 +83,7 @@ impl Checker {
     {
         let (checker, channel) = (self.clone(), channel.clone());
         tokio::spawn(async move {
-            for i in 1.. {
+            for i in 1..u64::MAX {
                 if let Err(e) = operation(checker.clone(), channel.clone(), i).await {
                     checker.check("error", false, e.to_string());
                 }

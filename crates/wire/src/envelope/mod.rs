@@ -31,7 +31,8 @@ pub use rsvp::{
 
 use crate::{Decode, DecodeErrorKind, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
-use postcard::de_flavors::{Flavor, Slice};
+use core::convert::Infallible;
+use postcard::de_flavors::{Flavor, Slice, UnexpectedEnd};
 use serde::de::DeserializeOwned;
 
 /// The version of the envelope's contents. Adding a kind does not change it.
@@ -62,7 +63,7 @@ impl Extension {
     pub fn to_contents(&self) -> Box<[u8]> {
         match self {
             Extension::Unreadable(contents) => contents.clone(),
-            known => postcard::to_allocvec(&(VERSION, known))
+            known => postcard::to_vec(&(VERSION, known))
                 .expect("postcard supports the fields of every kind")
                 .into(),
         }
@@ -87,9 +88,10 @@ struct NoPreallocation<'de>(Slice<'de>);
 
 impl<'de> Flavor<'de> for NoPreallocation<'de> {
     type Remainder = &'de [u8];
-    type Source = &'de [u8];
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> postcard::Result<u8> {
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
         self.0.pop()
     }
 
@@ -97,11 +99,11 @@ impl<'de> Flavor<'de> for NoPreallocation<'de> {
         Some(0)
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
+    fn try_take_n(&mut self, count: usize) -> Result<&'de [u8], UnexpectedEnd> {
         self.0.try_take_n(count)
     }
 
-    fn finalize(self) -> postcard::Result<Self::Remainder> {
+    fn finalize(self) -> Result<Self::Remainder, Infallible> {
         self.0.finalize()
     }
 }

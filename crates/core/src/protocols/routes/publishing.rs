@@ -24,7 +24,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// The addressees of a message, each with the window to which it is charged there.
-type Addressees = SmallVec<[(Uuid, RouteHash); 4]>;
+type Addressees = SmallVec<(Uuid, RouteHash), 4>;
 
 /// The chunk that is being filled. All its addressees share it.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl OpenChunk {
 
     /// Returns the description of the chunk, unless it is empty.
     pub(super) fn description(&self) -> Option<&Messages> {
-        Some(&self.description).filter(|_| !self.is_empty())
+        (!self.is_empty()).then_some(&self.description)
     }
 }
 
@@ -145,7 +145,7 @@ impl Routes {
     fn addressees(&self, target: &Target, subset: Option<&[Uuid]>) -> Addressees {
         if let Some(to) = target.dest {
             let window = if target.class.needs_credit() { target.route } else { NO_WINDOW };
-            return Addressees::from_slice(&[(to, window)]);
+            return Addressees::from([(to, window)]);
         }
         let mut addressees = Addressees::new();
         for (&peer, session) in &self.sessions {
@@ -277,7 +277,7 @@ impl Routes {
             return;
         }
         let route = (!target.is_opaque()).then_some(target.route);
-        let subscribers: SmallVec<_> = addressees.iter().map(|(peer, _)| *peer).collect();
+        let subscribers: SmallVec<_, _> = addressees.iter().map(|(peer, _)| *peer).collect();
         let mut former = Vec::new();
         if envelope.level() == Some(SyncLevel::OnDeliver) {
             former = cx

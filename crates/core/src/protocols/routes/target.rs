@@ -72,7 +72,7 @@ pub(super) struct Target {
     /// Whether the sender's own readers get the messages of a topic.
     pub(super) echo: bool,
     /// The hashes of the prefixes of a topic, longest first.
-    pub(super) prefixes: SmallVec<[RouteHash; 2]>,
+    pub(super) prefixes: SmallVec<RouteHash, 2>,
 }
 
 impl Target {

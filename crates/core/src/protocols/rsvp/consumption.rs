@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 /// A sender, and whether the stream is its multicasts or its unicasts. Each has its own seqnos.
 pub(super) type Source = (Uuid, bool);
 
-type AckList = SmallVec<[PendingAck; 1]>;
+type AckList = SmallVec<PendingAck, 1>;
 
 /// Maximum number of segments per lane. At the limit the last segment stays open, which delays
 /// acknowledgements, and makes its synchronous messages share their failures.

@@ -26,7 +26,7 @@ pub(super) const RECEIPT: ShortId = 0;
 /// The number of unanswered ids up to which a free id is searched for: half of all ids.
 const MAX_SKIPPED: usize = 1 << 15;
 
-type SendIds = SmallVec<[u64; 1]>;
+type SendIds = SmallVec<u64, 1>;
 
 /// The responses that members owe.
 #[derive(Debug, Default)]

@@ -73,7 +73,7 @@ struct Audience {
     /// When ROUTES admitted the latest message, or 0.
     last_admitted: u64,
     /// The hashes of the topic's prefixes, which are known from then on.
-    prefixes: Option<SmallVec<[u64; 2]>>,
+    prefixes: Option<SmallVec<u64, 2>>,
     /// Any member may have got the messages up to here, because the ledger had forgotten the stream.
     forgotten_until: u64,
 }

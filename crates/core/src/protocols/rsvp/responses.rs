@@ -15,7 +15,7 @@ const MAX_ENTRIES: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Responses {
-    unsent: VecMap<Uuid, SmallVec<[AckEntry; 1]>>,
+    unsent: VecMap<Uuid, SmallVec<AckEntry, 1>>,
     /// The members to which this member has reported a failure. That report and all later responses
     /// are sent without `OOB`, so that a success cannot overtake the failure that it covers.
     failure_reported_to: BTreeSet<Uuid>,

@@ -30,7 +30,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// A list of members, stored inline because most RPCs have few targets.
-type Members = smallvec::SmallVec<[Uuid; 4]>;
+type Members = smallvec::SmallVec<Uuid, 4>;
 
 /// The pending RPCs of this member.
 #[derive(Debug, Default)]

@@ -125,7 +125,7 @@ impl Protocol for Correlator {
     /// Consumes requests and responses. The application never reads them as messages.
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
-        let mut consumed = smallvec::SmallVec::<[Consumed; 1]>::new();
+        let mut consumed = smallvec::SmallVec::<Consumed, 1>::new();
         batch.retain(|m| {
             let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
                 // Other correlator ids belong to the application.

@@ -304,8 +304,8 @@ fn rpc_to_subset_reaches_only_its_targets() {
         let mut c = cluster(n);
         let targets = to.iter().map(|i| c.id(*i)).collect();
         let op = call(&mut c, 0, CallSpec { to: Some(targets), ..CallSpec::default() });
-        for i in 0..n as usize {
-            assert_eq!(c.requested[i].len(), usize::from(to.contains(&i)), "{i} of {n}");
+        for (i, requests) in c.requested[..n as usize].iter().enumerate() {
+            assert_eq!(requests.len(), usize::from(to.contains(&i)), "{i} of {n}");
         }
         to.iter().for_each(|i| answer(&mut c, *i, done(b"v")));
         assert_eq!(ended(&c, 0, op), Some(vec![answered(b"v"); to.len()]));
@@ -486,8 +486,8 @@ fn jgroups_members_are_called_with_values_only() {
     let only_values = Status::Unreachable(Unreachable::OnlyValues);
     assert_eq!(ended(&c, 0, op), Some([answered(b"0"), answered(b"1"), only_values].into()));
     call(&mut c, 0, CallSpec { invocation: Invocation::Values(values()), ..CallSpec::default() });
-    for i in 0..3 {
-        assert_eq!(c.requested[i][0].invocation, Invocation::Values(values()), "{i}");
+    for (i, requests) in c.requested[..3].iter().enumerate() {
+        assert_eq!(requests[0].invocation, Invocation::Values(values()), "{i}");
     }
 }
 

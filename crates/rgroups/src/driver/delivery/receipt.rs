@@ -112,7 +112,7 @@ impl Receipt {
         let Some(binding) = self.inbox.binding() else { return Err(self) };
         let weight: u64 = self.claims.iter().map(|claim| claim.weight).sum();
         let add = |total| (total == 0 || total + weight <= budget).then_some(total + weight);
-        if self.inbox.uncharged.fetch_update(Relaxed, Relaxed, add).is_err() {
+        if self.inbox.uncharged.try_update(Relaxed, Relaxed, add).is_err() {
             return Err(self);
         }
         let mut acknowledgements = Vec::new();

@@ -36,7 +36,7 @@ pub(super) struct Table {
 impl Table {
     /// Returns the queues that get the messages of the route with this key.
     #[inline]
-    pub(super) fn queues_of(&self, key: &[u8]) -> SmallVec<[&SharedQueue; 2]> {
+    pub(super) fn queues_of(&self, key: &[u8]) -> SmallVec<&SharedQueue, 2> {
         let mut queues = SmallVec::new();
         queues.extend(self.queues.get(key));
         if self.prefixes > 0 {
@@ -181,7 +181,7 @@ impl Routes {
     }
 
     /// Returns the credit that is held in each queue that gets the messages of `route`.
-    pub(crate) fn held_credits(&self, route: &Route) -> SmallVec<[Arc<HeldCredit>; 2]> {
+    pub(crate) fn held_credits(&self, route: &Route) -> SmallVec<Arc<HeldCredit>, 2> {
         let table = self.lock();
         let queues = table.queues_of(route.key());
         queues.iter().map(|queue| Arc::clone(&queue.lock().credit)).collect()

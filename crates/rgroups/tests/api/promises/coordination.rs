@@ -182,7 +182,7 @@ fn transfers_are_atomic_and_pages_have_each_lasting_key_once() {
         let transfer = async |task: u32| {
             let client = &clients[task as usize % 2];
             let accounts = client.map::<u32, i64>("accounts");
-            for round in 0.. {
+            for round in 0..u32::MAX {
                 let from = round % ACCOUNTS;
                 let to = (round + 1 + task) % ACCOUNTS;
                 let mut transaction = client.transaction();

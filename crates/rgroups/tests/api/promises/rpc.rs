@@ -40,7 +40,7 @@ fn overloaded_workers_that_restart_and_crash_run_a_request_at_most_once_and_admi
         let calls = RefCell::new(Vec::new());
         // This is ten times the capacity of the first worker.
         let load = async {
-            for number in 0.. {
+            for number in 0..u32::MAX {
                 let caller = caller.channel.clone();
                 calls.borrow_mut().push(tokio::spawn(async move {
                     if number % 4 == 0 {

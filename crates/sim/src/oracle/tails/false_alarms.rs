@@ -191,7 +191,7 @@ fn false_discard_alarm(
     let h = run.h;
     let delivered_by = |incarnation: Incarnation| -> BTreeSet<MessageId> {
         let delivered = h.entries_of(incarnation).filter_map(|(i, f)| match f.event {
-            EventKind::Delivered { message, .. } => Some(message).filter(|_| i < at),
+            EventKind::Delivered { message, .. } if i < at => Some(message),
             _ => None,
         });
         delivered.collect()
