@@ -28,6 +28,10 @@ const RATE: u32 = 1_000;
 /// Contains the first port, the instance's index and the test's directory.
 const INSTANCE_VARIABLE: &str = "RGROUPS_SHARING_INSTANCE";
 
+/// Lets one cluster run at a time. Two of them saturate two cores, and the tests then measure how
+/// long calls wait for a CPU.
+static MACHINE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 type Counters = BTreeMap<u64, u64>;
 
 fn builder(first_port: u16, index: u16) -> ChannelBuilder {
@@ -79,6 +83,7 @@ struct Cluster {
     directory: PathBuf,
     instances: BTreeMap<u16, Child>,
     caller: Channel,
+    _machine: tokio::sync::MutexGuard<'static, ()>,
 }
 
 impl Drop for Cluster {
@@ -92,12 +97,14 @@ impl Drop for Cluster {
 
 impl Cluster {
     async fn new(first_port: u16) -> Self {
+        let machine = MACHINE.lock().await;
         let directory = std::env::temp_dir()
             .join(format!("rgroups-sharing-{}-{first_port}", std::process::id()));
         std::fs::create_dir_all(&directory).expect("a directory");
         std::fs::write(directory.join("jobs"), "").expect("a file");
         let caller = builder(first_port, 8).store_client().join("sharing").await.expect("joins");
-        let mut cluster = Self { first_port, directory, instances: BTreeMap::new(), caller };
+        let mut cluster =
+            Self { first_port, directory, instances: BTreeMap::new(), caller, _machine: machine };
         (0..3).for_each(|index| cluster.spawn(index));
         cluster.settle().await;
         sleep(LEASE).await;
