@@ -127,11 +127,17 @@ impl Encode for Address {
     #[inline]
     fn encode(&self, w: &mut impl Writer) {
         let Address::Uuid(uuid) = self else { return self.encode_any(w) };
-        let mut bytes = [UUID; 17];
-        bytes[1..9].copy_from_slice(&uuid.lsb.to_be_bytes());
-        bytes[9..].copy_from_slice(&uuid.msb.to_be_bytes());
-        w.put(&bytes);
+        encode_uuid_addr(*uuid, w);
     }
+}
+
+/// Writes `uuid` as an [`Address::Uuid`].
+#[inline]
+pub(crate) fn encode_uuid_addr(uuid: Uuid, w: &mut impl Writer) {
+    let mut bytes = [UUID; 17];
+    bytes[1..9].copy_from_slice(&uuid.lsb.to_be_bytes());
+    bytes[9..].copy_from_slice(&uuid.msb.to_be_bytes());
+    w.put(&bytes);
 }
 
 impl Address {

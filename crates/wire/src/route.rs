@@ -120,7 +120,7 @@ impl Prefix<'_> {
     #[must_use]
     pub fn key(self) -> SmallVec<u8, 64> {
         let mut key = SmallVec::from([RouteKind::Prefix as u8, self.0.len() as u8]);
-        key.extend(self.0);
+        key.extend_from_slice_copy(self.0);
         key
     }
 }

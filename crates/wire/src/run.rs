@@ -5,15 +5,13 @@
 //! identical to that of an ordinary [`Frame`](crate::Frame): a list, or a single message for a run
 //! of one. A packet is a run only if it has exactly this form, followed by any number of zero bytes.
 
-use crate::address_codec::{NULL, UUID};
+use crate::address_codec::{NULL, UUID, encode_uuid_addr};
 use crate::frame::{LIST, MULTICAST, is_padding};
 use crate::header::{FragHeader, NakAckHeader, UnicastHeader, class};
 use crate::message_codec::{DEST, SRC};
 use crate::primitive::WriteExt;
 use crate::wrapped::Wrapped;
-use crate::{
-    Address, Context, Counter, Encode, Flags, Header, MAX_MESSAGES, ProtId, Uuid, Writer, wrapped,
-};
+use crate::{Context, Counter, Encode, Flags, Header, MAX_MESSAGES, ProtId, Uuid, Writer, wrapped};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -168,11 +166,11 @@ impl RunStart {
         match self.dest {
             Some(dest) => {
                 w.u8(LIST);
-                Address::Uuid(dest.member).encode(w);
+                encode_uuid_addr(dest.member, w);
             }
             None => w.put(&[LIST | MULTICAST, NULL]),
         }
-        Address::Uuid(self.src).encode(w);
+        encode_uuid_addr(self.src, w);
         w.astr(Some(&self.cluster));
         w.i32(count as i32);
     }
@@ -185,11 +183,11 @@ impl RunStart {
                 let flags = if self.fragment.is_some() { RunFragment::FLAGS.bits() } else { 0 };
                 let [f0, f1] = flags.to_be_bytes();
                 w.put(&[0, 0, 0, DEST | SRC, f0, f1]);
-                Address::Uuid(dest.member).encode(w);
+                encode_uuid_addr(dest.member, w);
             }
             None => w.put(&[MULTICAST, 0, 0, SRC, 0, 0]),
         }
-        Address::Uuid(self.src).encode(w);
+        encode_uuid_addr(self.src, w);
     }
 
     /// Appends a packet with one message per payload.
@@ -285,8 +283,10 @@ impl RunStart {
         (is_valid && count > 0 && list_cluster.is_none_or(|name| name == cluster)).then_some(())?;
 
         let (seqno_prefix, trailer) = (seqno_prefix(prot, dest), Trailer::new(dest, cluster));
-        let capacity = if count == 1 { 0 } else { count.min(8 + m.len() / TYPICAL_OVERHEAD) };
-        let mut payloads = Vec::with_capacity(capacity);
+        let mut payloads = match count {
+            1 => Vec::new(),
+            _ => Vec::with_capacity(count.min(8 + m.len() / TYPICAL_OVERHEAD)),
+        };
         let payloads = loop {
             let (ordered, rest) = strip_sequencer_header(m, wrapped)?;
             let (seqno, rest) = read_clong(rest.strip_prefix(&seqno_prefix)?)?;
@@ -348,6 +348,7 @@ impl RunStart {
 struct Trailer(SmallVec<u8, 64>);
 
 impl Trailer {
+    #[inline(always)] // Builds the bytes in the caller's frame.
     fn new(dest: Option<RunDest>, cluster: &[u8]) -> Self {
         let cluster = &cluster[..cluster.len().min(i16::MAX as usize)];
         let ([p0, p1, m0, m1], [n0, n1]) = (TP_PREFIX, (cluster.len() as i16).to_be_bytes());
@@ -355,7 +356,7 @@ impl Trailer {
             Some([c0, c1]) => SmallVec::from([c0, c1, 0, p0, p1, m0, m1, n0, n1]),
             None => SmallVec::from([p0, p1, m0, m1, n0, n1]),
         };
-        bytes.extend(cluster);
+        bytes.extend_from_slice_copy(cluster);
         bytes.push(0);
         Self(bytes)
     }

@@ -90,12 +90,10 @@ impl Events {
         let mut next = self.next().await;
         while let Some(event) = next {
             buf.push(event);
-            if self.filter.state_digest.is_none()
-                && let Some((from, dest, payloads)) = self.reader.take_from_run(end - buf.len())
-            {
-                buf.extend(
-                    payloads.map(|payload| Event::Message(Message::received(from, dest, payload))),
-                );
+            if self.filter.state_digest.is_none() {
+                self.reader.take_from_run(end - buf.len(), buf, |from, dest, payload| {
+                    Event::Message(Message::received(from, dest, payload))
+                });
             }
             if buf.len() == end {
                 break;

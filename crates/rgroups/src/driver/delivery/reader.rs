@@ -74,7 +74,29 @@ pub(crate) struct Reader {
 enum Batch {
     Empty,
     List(std::vec::IntoIter<rgroups_core::Message>),
-    Run { dest: Option<Address>, account: Account, payloads: <Payloads as IntoIterator>::IntoIter },
+    Run { dest: Option<Address>, account: Account, payloads: UnreadPayloads },
+}
+
+type UnreadPayloads = <Payloads as IntoIterator>::IntoIter;
+
+/// Messages of a run that count as taken. The holder must remove `count` items from `payloads`.
+struct RunClaim<'a> {
+    from: Address,
+    dest: Option<Address>,
+    count: usize,
+    payloads: &'a mut UnreadPayloads,
+}
+
+/// Converts the next `count` payloads, and appends them to `items`.
+#[inline(never)] // Parameters cannot alias, so the loop keeps the state of `payloads` in registers.
+fn append_payloads<T>(
+    items: &mut Vec<T>,
+    payloads: &mut UnreadPayloads,
+    count: usize,
+    convert: impl Fn(Bytes) -> T,
+) {
+    // The length of a range is trusted, so `Vec::extend` builds its items in place.
+    items.extend((0..count).map(move |_| convert(payloads.next().unwrap_or_default())));
 }
 
 impl Reader {
@@ -190,7 +212,7 @@ impl Reader {
     #[inline]
     pub(crate) fn take(&mut self) -> Option<Delivery> {
         loop {
-            if let Some((from, dest, mut payloads)) = self.take_from_run(1) {
+            if let Some(RunClaim { from, dest, payloads, .. }) = self.claim_from_run(1) {
                 return Some(Delivery::Message(Message::received(from, dest, payloads.next()?)));
             }
             if let Some(delivery) = self.take_from_list() {
@@ -214,13 +236,25 @@ impl Reader {
         }
     }
 
-    /// Takes up to `max` messages of the current run. Returns their sender, their destination and their
-    /// payloads, which the caller must exhaust.
+    /// Appends up to `max` messages of the current run to `items`, and returns their number. `convert`
+    /// makes an item from the sender, the destination and the payload.
     #[inline]
-    pub(crate) fn take_from_run(
+    pub(crate) fn take_from_run<T>(
         &mut self,
         max: usize,
-    ) -> Option<(Address, Option<Address>, impl Iterator<Item = Bytes>)> {
+        items: &mut Vec<T>,
+        convert: impl Fn(Address, Option<Address>, Bytes) -> T,
+    ) -> usize {
+        let Some(RunClaim { from, dest, count, payloads }) = self.claim_from_run(max) else {
+            return 0;
+        };
+        append_payloads(items, payloads, count, move |payload| convert(from, dest, payload));
+        count
+    }
+
+    /// Accounts for up to `max` messages of the current run as taken.
+    #[inline]
+    fn claim_from_run(&mut self, max: usize) -> Option<RunClaim<'_>> {
         let Batch::Run { dest, account, payloads } = &mut self.batch else { return None };
         let taken = &payloads.as_slice()[..max.min(payloads.len())];
         if taken.is_empty() {
@@ -238,8 +272,7 @@ impl Reader {
         if let Some(position) = &mut self.position {
             *position = position.wrapping_add(count as i64);
         }
-        // The length of a range is trusted, so `Vec::extend` builds its items in place.
-        Some((Address(from), *dest, (0..count).map(|_| payloads.next().unwrap_or_default())))
+        Some(RunClaim { from: Address(from), dest: *dest, count, payloads })
     }
 
     #[inline(never)]
@@ -436,8 +469,8 @@ impl Drop for Reader {
         self.fail();
         loop {
             while self.take().is_some() {
-                if let Some((_, _, payloads)) = self.take_from_run(usize::MAX) {
-                    payloads.for_each(drop);
+                if let Some(claim) = self.claim_from_run(usize::MAX) {
+                    claim.payloads.for_each(drop);
                 }
             }
             self.held.iter_mut().for_each(|claim| claim.degrade(self.unread_disposition));

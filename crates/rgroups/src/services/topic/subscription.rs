@@ -168,9 +168,11 @@ impl<T, C: Decoder<T>> Subscription<T, C> {
 
     fn take_from_run(&mut self, items: &mut Vec<Item<T>>, max: usize) {
         let names_topic = is_prefix(&self.reader);
-        let Some((source, _, payloads)) = self.reader.take_from_run(max) else { return };
         let before = items.len();
-        items.extend(payloads.map(|payload| decode::<T, C>(source, payload, names_topic)));
+        let convert = |source, _, payload| decode::<T, C>(source, payload, names_topic);
+        if self.reader.take_from_run(max, items, convert) == 0 {
+            return;
+        }
         self.progress.advance(&self.reader);
         for (index, item) in items.iter().enumerate().skip(before) {
             if let Item::Gap(_) = item {
