@@ -223,7 +223,7 @@ mod tests {
     use crate::driver::runtime::{Clock, Spawner};
     use crate::driver::shared::{ChannelStatus, Shared};
     use crate::watch::Watch;
-    use rgroups_core::{Consumed, MessageBatch, Pool, Receipt, Uuid, wire};
+    use rgroups_core::{Consumed, MessageBatch, MessageRun, Pool, Receipt, Uuid, wire};
 
     const FROM: Uuid = Uuid::new(1, 1);
 
@@ -328,6 +328,37 @@ mod tests {
         assert!(events.try_next().is_some());
         let acknowledged = |c: &Consumed| c.rsvp;
         assert!(reported(events.shared()).iter().any(acknowledged));
+    }
+
+    #[test]
+    fn run_is_taken_in_bulk_up_to_the_limit() {
+        let mut events = events(64_000);
+        let payloads = (0..6).map(|number| vec![number].into()).collect();
+        let mut run = MessageRun::sent(FROM, payloads);
+        run.account.pool = Pool::Multicast;
+        events.shared().routes.events.push([Item::Messages(MessageBatch::Run(run), None)]);
+        assert!(events.try_next().is_some());
+
+        let mut numbers = Vec::new();
+        let mut take = |max| events.reader.take_from_run(max, &mut numbers, |_, _, bytes| bytes[0]);
+        assert_eq!([take(0), take(2), take(10), take(10)], [0, 2, 3, 0]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn credit_is_returned_early_up_to_a_budget() {
+        let mut events = events(0);
+        push(events.shared(), messages(3, Pool::Multicast, 500));
+        let mut next_receipt = || {
+            assert!(events.try_next().is_some());
+            events.defer()
+        };
+        let budget = 2 * rgroups_core::node::send_cost(500);
+        let first = next_receipt().return_credit(budget).expect("within the budget");
+        let _second = next_receipt().return_credit(budget).expect("within the budget");
+        let refused = next_receipt().return_credit(budget).expect_err("above the budget");
+        first.ack();
+        assert!(refused.return_credit(budget).is_ok());
     }
 
     #[test]

@@ -5,8 +5,9 @@ use crate::RGROUPS;
 use crate::group::Testbed;
 use rgroups_system_tests::manifests;
 use rgroups_test_support::http::await_response;
-use rgroups_test_support::{Proc, TIMEOUT};
+use rgroups_test_support::{Proc, TIMEOUT, eventually};
 use serde_json::Value;
+use std::net::TcpStream;
 use std::path::Path;
 
 crate::tests![
@@ -93,7 +94,9 @@ fn form_a_cluster_and_update(file: &str, workload: &str) {
     let mut dnsmasq = world.command(5);
     dnsmasq.args(["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"]);
     dnsmasq.arg("--local=/cluster.local/").args((1..=4).map(record));
-    let _dnsmasq = Proc::start_command(dnsmasq);
+    let dnsmasq = Proc::start_command(dnsmasq);
+    let is_listening = || world.on_host(5, || TcpStream::connect("10.77.0.5:53").is_ok());
+    assert!(eventually(TIMEOUT, is_listening), "dnsmasq did not start: {}", dnsmasq.stderr());
 
     let probe = |name: &str, host: usize, status| {
         let (container, get) = (&pod["containers"][0], &pod["containers"][0][name]["httpGet"]);
