@@ -4,7 +4,8 @@
 //! and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::simulated::{join, ms, secs, setting, size, until};
+use crate::seed_range::SeedRange;
+use crate::simulated::{join, ms, secs, size, until};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Wait};
 use rgroups::testing::TestNet;
@@ -183,16 +184,16 @@ impl Run {
 
 #[test]
 fn results_tell_the_truth_and_no_request_starts_late() {
-    let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", 8);
+    let seeds = SeedRange::from_env(8);
+    let total = seeds.total();
     let mut coverage = BTreeMap::new();
-    for seed in first..first + seeds {
+    for seed in seeds {
         println!("seed {seed}");
         TestNet::run(seed, async |net| run(net, seed).await).check(&mut coverage);
     }
     println!("coverage: {coverage:?}");
     for situation in ["served", "overloaded", "discarded", "shutting down"] {
         let count = coverage.get(situation).copied().unwrap_or(0);
-        assert!(count >= seeds / 8 * 8, "`{situation}` occurred {count} times");
+        assert!(count >= total / 8 * 8, "`{situation}` occurred {count} times");
     }
 }

@@ -3,7 +3,8 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 12), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::simulated::{has_voters, ms, secs, setting, until};
+use crate::seed_range::SeedRange;
+use crate::simulated::{has_voters, ms, secs, until};
 use rgroups::testing::TestNet;
 use rgroups::{Channel, ChannelBuilder};
 use rgroups_core::Rng;
@@ -69,8 +70,7 @@ async fn run(seed: u64, net: TestNet) {
 
 #[test]
 fn replicas_found_one_store() {
-    let first = setting("RGROUPS_SEED", 1);
-    for seed in first..first + setting("RGROUPS_SEEDS", 12) {
+    for seed in SeedRange::from_env(12) {
         println!("seed {seed}");
         TestNet::run(seed, async |net| run(seed, net).await);
     }

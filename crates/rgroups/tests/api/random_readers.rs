@@ -4,7 +4,8 @@
 //! and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::simulated::{join, ms, secs, setting, size, until};
+use crate::seed_range::SeedRange;
+use crate::simulated::{join, ms, secs, size, until};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rgroups::testing::TestNet;
@@ -144,14 +145,14 @@ async fn run(net: TestNet, seed: u64) -> Duration {
 
 #[test]
 fn slow_reader_beside_a_publisher_causes_no_error() {
-    let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", 8);
+    let seeds = SeedRange::from_env(8);
+    let total = seeds.total();
     let mut long_waits = 0;
-    for seed in first..first + seeds {
+    for seed in seeds {
         println!("seed {seed}");
         if TestNet::run(seed, async |net| run(net, seed).await) > CONFIRM_AFTER {
             long_waits += 1;
         }
     }
-    assert!(long_waits >= seeds / 2, "a publisher waited long with only {long_waits} seeds");
+    assert!(long_waits >= total / 2, "a publisher waited long with only {long_waits} seeds");
 }

@@ -4,7 +4,8 @@
 //! application's own functions observe.
 
 use crate::random_network::Network;
-use crate::simulated::{ms, secs, setting};
+use crate::seed_range::SeedRange;
+use crate::simulated::{ms, secs};
 use rgroups::rpc::{Method, RoutedOptions};
 use rgroups::shards::{Shard, ShardClient, Shards, TransferError};
 use rgroups::testing::{Host, TestNet};
@@ -420,9 +421,10 @@ fn check_requests(observed: &mut Observed, is_calm: bool) {
 
 #[test]
 fn shards_have_one_owner_and_requests_run_at_most_once() {
-    let (first, count) = (setting("RGROUPS_SEED", 1), setting("RGROUPS_SEEDS", 4));
+    let seeds = SeedRange::from_env(4);
+    let total = seeds.total();
     let (mut situations, mut failed) = (BTreeMap::<&str, u64>::new(), Vec::new());
-    for seed in first..first + count {
+    for seed in seeds {
         let world = World::default();
         world.lock().random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         TestNet::run(seed, async |net| run(net, seed, &world).await);
@@ -442,6 +444,6 @@ fn shards_have_one_owner_and_requests_run_at_most_once() {
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
     for situation in FLOORS {
         let times = situations.get(situation).copied().unwrap_or(0);
-        assert!(times >= count / SEEDS_PER_FLOOR, "{situation} occurred only {times} times");
+        assert!(times >= total / SEEDS_PER_FLOOR, "{situation} occurred only {times} times");
     }
 }

@@ -3,7 +3,8 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::simulated::{has_voters, ms, secs, setting, until};
+use crate::seed_range::SeedRange;
+use crate::simulated::{has_voters, ms, secs, until};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, StoreId, StoreRole};
 use rgroups_core::Rng;
@@ -126,8 +127,7 @@ async fn run(seed: u64, net: TestNet) {
 
 #[test]
 fn counter_never_repeats_while_workers_come_and_go() {
-    let first = setting("RGROUPS_SEED", 1);
-    for seed in first..first + setting("RGROUPS_SEEDS", 2) {
+    for seed in SeedRange::from_env(2) {
         println!("seed {seed}");
         TestNet::run(seed, async |net| run(seed, net).await);
     }

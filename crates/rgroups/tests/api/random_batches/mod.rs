@@ -7,7 +7,7 @@ mod history;
 mod oracles;
 mod scenario;
 
-use crate::simulated::setting;
+use crate::seed_range::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds to which the [`FLOORS`] refer.
@@ -28,11 +28,11 @@ const FLOORS: [(&str, u64); 9] = [
 
 #[test]
 fn confirmations_report_what_their_handle_has_not_seen() {
-    let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", FLOOR_SEEDS);
+    let seeds = SeedRange::from_env(FLOOR_SEEDS);
+    let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::new();
-    for seed in first..first + seeds {
+    for seed in seeds {
         let Ok(history) = std::panic::catch_unwind(|| scenario::run(seed)) else {
             failed.push(seed);
             continue;
@@ -43,7 +43,7 @@ fn confirmations_report_what_their_handle_has_not_seen() {
             failed.push(seed);
             println!("seed {seed}: {} violations, {:?}", violations.len(), history.steps);
             violations.iter().take(3).for_each(|violation| println!("  {violation}"));
-            if seeds == 1 {
+            if total == 1 {
                 history.views.iter().for_each(|view| println!("view: {view:?}"));
                 history.messages.iter().zip(0..).for_each(|(m, index)| println!("{index}: {m:?}"));
                 history.confirmations.iter().for_each(|call| println!("{call:?}"));
@@ -54,7 +54,7 @@ fn confirmations_report_what_their_handle_has_not_seen() {
     assert!(failed.is_empty(), "the seeds {failed:?} failed");
     for (name, floor) in FLOORS {
         let count = coverage.get(name).copied().unwrap_or(0);
-        let required = floor * (seeds / FLOOR_SEEDS);
+        let required = floor * (total / FLOOR_SEEDS);
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }

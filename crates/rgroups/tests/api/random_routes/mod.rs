@@ -11,7 +11,7 @@ mod scenario;
 mod state_gaps;
 mod subscriber;
 
-use crate::simulated::setting;
+use crate::seed_range::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds that `.ci/run` checks.
@@ -51,11 +51,11 @@ const FLOORS: [(&str, u64); 25] = [
 
 #[test]
 fn topics_and_rpc_keep_their_guarantees() {
-    let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", 6);
+    let seeds = SeedRange::from_env(6);
+    let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<&str, u64>::new();
-    for seed in first..first + seeds {
+    for seed in seeds {
         let Ok((history, mut report)) = std::panic::catch_unwind(|| scenario::run(seed)) else {
             println!("seed {seed} panicked");
             failed.push(seed);
@@ -73,7 +73,7 @@ fn topics_and_rpc_keep_their_guarantees() {
         for line in history.steps.iter().chain(report.violations.iter().take(EXAMPLES)) {
             println!("  {line}");
         }
-        if seeds == 1 {
+        if total == 1 {
             history.print();
         }
     }
@@ -81,7 +81,7 @@ fn topics_and_rpc_keep_their_guarantees() {
     assert!(failed.is_empty(), "the seeds {failed:?} failed; RGROUPS_SEEDS=1 prints a history");
     for (name, floor) in FLOORS {
         let count = coverage.get(name).copied().unwrap_or(0);
-        let required = floor * (seeds / CI_SEEDS);
+        let required = floor * (total / CI_SEEDS);
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }

@@ -8,7 +8,7 @@ mod history;
 mod scenario;
 
 use self::scenario::{Disks, run};
-use crate::simulated::setting;
+use crate::seed_range::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds that `.ci/run` checks.
@@ -40,11 +40,11 @@ const FLOORS: [(&str, u64); 20] = [
 
 #[test]
 fn store_is_linearizable_and_never_has_two_holders() {
-    let first = setting("RGROUPS_SEED", 1);
-    let seeds = setting("RGROUPS_SEEDS", 2);
+    let seeds = SeedRange::from_env(2);
+    let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<String, u64>::new();
-    for seed in first..first + seeds {
+    for seed in seeds {
         let Ok(history) = std::panic::catch_unwind(|| run(seed, Disks::Honest)) else {
             println!("seed {seed} panicked");
             failed.push(seed);
@@ -63,7 +63,7 @@ fn store_is_linearizable_and_never_has_two_holders() {
     assert!(failed.is_empty(), "the seeds {failed:?} failed");
     for (name, floor) in FLOORS {
         let count = coverage.get(name).copied().unwrap_or(0);
-        let required = floor * (seeds / CI_SEEDS);
+        let required = floor * (total / CI_SEEDS);
         assert!(count >= required, "`{name}` occurred {count} times, expected {required}");
     }
 }
@@ -71,8 +71,7 @@ fn store_is_linearizable_and_never_has_two_holders() {
 #[test]
 #[ignore = "needs time"]
 fn same_seed_gives_the_same_history() {
-    let first = setting("RGROUPS_SEED", 1);
-    for seed in first..first + setting("RGROUPS_SEEDS", 2) {
+    for seed in SeedRange::from_env(2) {
         assert!(run(seed, Disks::Honest) == run(seed, Disks::Honest), "seed {seed}");
     }
 }

@@ -1,7 +1,8 @@
 //! The procedure for scaling down in `docs/guide/operations.md`.
 
 use super::*;
-use crate::simulated::{secs, setting, simulate};
+use crate::seed_range::SeedRange;
+use crate::simulated::{secs, simulate};
 use futures_util::future::join_all;
 use rgroups::Config;
 
@@ -66,9 +67,8 @@ fn scaling_down_too_early_is_undone_by_scaling_up() {
 /// The leadership may pass to a voter that is leaving too, and then moves twice.
 #[test]
 fn lock_outlasts_the_leave_of_all_voters_on_slow_links() {
-    let first = setting("RGROUPS_SEED", 1);
     let mut lost_in = Vec::new();
-    for seed in first..first + setting("RGROUPS_SEEDS", 20) {
+    for seed in SeedRange::from_env(20) {
         TestNet::run(seed, async |net| {
             net.set_latency(ms(60), ms(60));
             net.set_loss(0.02);
