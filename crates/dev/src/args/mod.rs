@@ -14,7 +14,9 @@ pub(crate) use link::Link;
 pub(crate) use rgroups_cli::args::{StackArgs, Transport};
 pub(crate) use sim::{ReachArgs, ScenarioOptions, SimAction, SimArgs};
 
-use clap::Parser;
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use rgroups_cli::args::{Global, duration};
 
 /// Development tools for rgroups: the simulator, the benchmarks, the black-box fault test and the
@@ -23,6 +25,8 @@ use rgroups_cli::args::{Global, duration};
 #[command(name = "rgroups-dev", version, max_term_width = 100)]
 pub(crate) enum Command {
     /// Run clusters in a deterministic, seeded simulator.
+    ///
+    /// The seed or the script determines the stack, so the connection options are refused.
     ///
     /// Example: cargo dev sim run --seeds 100 --profile lossy --members 5
     Sim {
@@ -84,7 +88,15 @@ impl Command {
     /// Parses the command line, and copies the stack options into the arguments of the subcommand.
     /// Exits on a usage error.
     pub(crate) fn from_command_line() -> Self {
-        let mut command = Self::parse();
+        let matches = Self::command().get_matches();
+        let mut command = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        if let Some((name, reason)) = command.fixed_stack()
+            && let Some((_, options)) = matches.subcommand()
+            && let Some(option) = given_stack_option(options)
+        {
+            let message = format!("`{option}` has no effect on `{name}`: {reason}");
+            Self::command().error(ErrorKind::ArgumentConflict, message).exit();
+        }
         match &mut command {
             Command::Bench { global, args } => {
                 match &mut args.action {
@@ -107,12 +119,40 @@ impl Command {
         }
         command
     }
+
+    /// Returns the subcommand's name and the reason, if the stack options cannot affect it.
+    fn fixed_stack(&self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Command::Sim { .. } => Some((
+                "sim",
+                "the seed determines the stack; use `set` in a scenario script to change an attribute",
+            )),
+            Command::Bench { args, .. } => match args.action {
+                BenchAction::Idle(_) => Some(("bench idle", "it uses the in-process stack")),
+                BenchAction::Compare { .. } => Some(("bench compare", "it starts no members")),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+/// Returns the name of an option of [`StackArgs`] that is on the command line. Environment variables
+/// do not count, because they may be set for other commands.
+fn given_stack_option(matches: &ArgMatches) -> Option<String> {
+    let stack = StackArgs::augment_args(clap::Command::new("stack"));
+    let option = stack.get_arguments().find(|option| {
+        matches.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
+    })?;
+    match option.get_long() {
+        Some(long) => Some(format!("--{long}")),
+        None => option.get_short().map(|short| format!("-{short}")),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn clap_definition_is_consistent() {

@@ -29,3 +29,24 @@ fn sim_reach_prints_a_scenario_only_if_a_seed_reaches_the_mark() {
     let pair = PROGRAM.run(&[&reach[..], &["--members=2"]].concat());
     assert!(pair.code != Some(0) && pair.stdout.is_empty(), "{pair:?}");
 }
+
+#[test]
+fn commands_with_a_fixed_stack_refuse_connection_options() {
+    let cases: [(&[&str], &str); 4] = [
+        (&["sim", "replay", "7", "-D", "MFC.max_credits=1M"], "`-D` has no effect on `sim`"),
+        (&["sim", "--config=tcp.xml", "replay", "7"], "`--config` has no effect on `sim`"),
+        (
+            &["bench", "idle", "--time=1ms", "--insecure"],
+            "`--insecure` has no effect on `bench idle`",
+        ),
+        (
+            &["bench", "compare", "a", "b", "--key-file=k"],
+            "`--key-file` has no effect on `bench compare`",
+        ),
+    ];
+    for (arguments, message) in cases {
+        let ended = PROGRAM.run(arguments);
+        assert_eq!(ended.code, Some(2), "{ended:?}");
+        assert!(ended.stderr.contains(message), "{ended:?}");
+    }
+}
