@@ -167,6 +167,10 @@ struct ScenarioRunner {
 /// Number of initial hosts of a TCP stack.
 const INITIAL_HOSTS: usize = 8;
 
+/// A byte limit that no script reaches, and that the oracles can multiply by the number of members
+/// without an overflow.
+const UNREACHABLE_BYTES: u64 = 1 << 40;
+
 impl ScenarioRunner {
     fn new() -> Self {
         let (attributes, link) = (Vec::new(), Link::lan());
@@ -234,8 +238,8 @@ impl ScenarioRunner {
     fn check_invariants(&self) -> Vec<String> {
         let Some(c) = &self.cluster else { return Vec::new() };
         let conditions = Conditions {
-            max_credits: u64::MAX / 64,
-            stable_max_bytes: u64::MAX / 1024,
+            max_credits: UNREACHABLE_BYTES,
+            stable_max_bytes: UNREACHABLE_BYTES,
             largest_message: 1 << 24,
             frag_size: self.frag_size(),
             members: c.names().count() as u64,

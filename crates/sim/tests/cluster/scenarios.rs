@@ -19,3 +19,11 @@ fn scenarios_match_their_transcripts() {
     }
     assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
 }
+
+/// The oracles multiply the byte limits of a script by the number of members.
+#[test]
+fn script_with_many_members_is_checked() {
+    let text = "start A B C D E F G H I J\nexpect views equal within 60s\nrun 5s\n";
+    let with_transcript = script::Script::read(text).run().rewritten;
+    assert_eq!(script::Script::read(&with_transcript).run().failures, []);
+}
