@@ -3,9 +3,10 @@
 //!
 //! The instances have the default configuration, a cluster key and data directories. Their anonymous
 //! memory, descriptors and data directories must peak at most 5 % higher in the last third of the run
-//! than in the second. `RGROUPS_DURATION` sets the duration (default 1 min). The bounded tables of a
-//! member take about 20 minutes to fill, so a run below [`MIN_DURATION_FOR_TREND`] only checks that the
-//! service works.
+//! than in the second, and the lowest number of descriptors must not rise at all.
+//!
+//! `RGROUPS_DURATION` sets the duration (default 1 min). The bounded tables of a member take about 20
+//! minutes to fill, so a run below [`MIN_DURATION_FOR_TREND`] only checks that the service works.
 
 use crate::group::{GROUP_FORMATION_TIMEOUT, Testbed};
 use rgroups::rpc::Method;
@@ -28,7 +29,7 @@ const INSTANCES: usize = 3;
 const VISITOR_HOST: usize = 4;
 const VISITORS_PER_HOUR: u32 = 10_000;
 /// The number of visitors that start together. If they overlapped only by chance, the peak of the descriptors
-/// would depend on the load of the machine.
+/// would depend even more on the load of the machine.
 const CONCURRENT_VISITORS: u32 = 4;
 /// One in this many visitors is killed while it holds a lock and a map entry.
 const KILL_EVERY: u32 = 25;
@@ -187,6 +188,42 @@ const RESOURCES: [&str; 3] = ["anonymous memory in kB", "descriptors", "data dir
 /// The use of each of the [`RESOURCES`].
 type Usage = [u64; 3];
 
+/// The extremes of one instance in one third of the run.
+#[derive(Clone, Copy, Debug)]
+struct Extremes {
+    peaks: Usage,
+    /// The lowest number of descriptors, which occurs between visits. A leak raises it.
+    resting_descriptors: u64,
+}
+
+impl Extremes {
+    const WITHOUT_SAMPLES: Self = Self { peaks: [0; 3], resting_descriptors: u64::MAX };
+
+    fn record(&mut self, sample: Usage) {
+        for (peak, value) in self.peaks.iter_mut().zip(sample) {
+            *peak = (*peak).max(value);
+        }
+        let [_, descriptors, _] = sample;
+        self.resting_descriptors = self.resting_descriptors.min(descriptors);
+    }
+
+    /// Describes each figure that has grown more than is allowed.
+    fn growth_since(&self, earlier: &Self) -> Vec<String> {
+        let mut grown = Vec::new();
+        for (index, resource) in RESOURCES.iter().enumerate() {
+            let (before, after) = (earlier.peaks[index], self.peaks[index]);
+            if after * 100 > before * (100 + MAX_GROWTH_PERCENT) {
+                grown.push(format!("the peak of {resource} grew from {before} to {after}"));
+            }
+        }
+        let (before, after) = (earlier.resting_descriptors, self.resting_descriptors);
+        if after > before {
+            grown.push(format!("the descriptors at rest grew from {before} to {after}"));
+        }
+        grown
+    }
+}
+
 fn measure(instance: &Proc, data_dir: &Path) -> Usage {
     let [memory, descriptors] = crate::soak::resources(instance.id());
     [memory, descriptors, size_of_directory(data_dir) / 1000]
@@ -205,19 +242,21 @@ fn size_of_directory(path: &Path) -> u64 {
     total
 }
 
-/// Samples each instance, and returns its peaks in each third of the run.
-fn record_peaks(instances: &[Proc], data_dirs: &[PathBuf], duration: Duration) -> Vec<[Usage; 3]> {
+/// Samples each instance, and returns its extremes in each third of the run.
+fn record_extremes(
+    instances: &[Proc],
+    data_dirs: &[PathBuf],
+    duration: Duration,
+) -> Vec<[Extremes; 3]> {
     let began = Instant::now();
-    let mut peaks = vec![[Usage::default(); 3]; instances.len()];
+    let mut extremes = vec![[Extremes::WITHOUT_SAMPLES; 3]; instances.len()];
     let mut next_report = Duration::ZERO;
     while began.elapsed() < duration {
         let third = (3.0 * began.elapsed().div_duration_f64(duration)).min(2.0) as usize;
         let samples: Vec<Usage> =
             instances.iter().zip(data_dirs).map(|(instance, dir)| measure(instance, dir)).collect();
-        for (peaks, sample) in peaks.iter_mut().zip(&samples) {
-            for (peak, value) in peaks[third].iter_mut().zip(sample) {
-                *peak = (*peak).max(*value);
-            }
+        for (thirds, sample) in extremes.iter_mut().zip(&samples) {
+            thirds[third].record(*sample);
         }
         if began.elapsed() >= next_report {
             println!("{:.0?}: {RESOURCES:?} = {samples:?}", began.elapsed());
@@ -225,7 +264,7 @@ fn record_peaks(instances: &[Proc], data_dirs: &[PathBuf], duration: Duration) -
         }
         std::thread::sleep(SAMPLE_INTERVAL);
     }
-    peaks
+    extremes
 }
 
 fn assert_workloads_succeeded(instance: &mut Proc) {
@@ -258,7 +297,7 @@ fn resources_level_off_under_churn() {
     let visitor_interval = Duration::from_secs(3600) / VISITORS_PER_HOUR;
     let planned_visits = duration.div_duration_f64(visitor_interval).round() as u32;
     let visits = AtomicU64::new(0);
-    let peaks = std::thread::scope(|scope| {
+    let extremes = std::thread::scope(|scope| {
         for first in 0..CONCURRENT_VISITORS {
             let (world, visits) = (&world, &visits);
             scope.spawn(move || {
@@ -273,10 +312,13 @@ fn resources_level_off_under_churn() {
                 }
             });
         }
-        record_peaks(&instances, &data_dirs, duration)
+        record_extremes(&instances, &data_dirs, duration)
     });
     let visits = visits.into_inner();
-    println!("{visits} of {planned_visits} visits; peaks of {RESOURCES:?} by third: {peaks:?}");
+    println!("{visits} of {planned_visits} visits; the peaks are those of {RESOURCES:?}");
+    for (host, thirds) in (1..).zip(&extremes) {
+        println!("instance {host}, by third: {thirds:?}");
+    }
     instances.iter_mut().for_each(assert_workloads_succeeded);
     drop(instances);
     std::fs::remove_dir_all(&root).expect("removable");
@@ -285,11 +327,11 @@ fn resources_level_off_under_churn() {
         return println!("the run was too short for a trend");
     }
     assert_eq!(visits, u64::from(planned_visits), "the machine is too slow for this rate of joins");
-    for (host, [_, second, last]) in (1..).zip(peaks) {
-        for (index, resource) in RESOURCES.iter().enumerate() {
-            let (before, after) = (second[index], last[index]);
-            let is_level = after * 100 <= before * (100 + MAX_GROWTH_PERCENT);
-            assert!(is_level, "{resource} of instance {host} grew from {before} to {after}");
+    let mut grown = Vec::new();
+    for (host, [_, second, last]) in (1..).zip(extremes) {
+        for figure in last.growth_since(&second) {
+            grown.push(format!("instance {host}: {figure}"));
         }
     }
+    assert!(grown.is_empty(), "{}", grown.join("\n"));
 }
