@@ -58,7 +58,7 @@ mod values;
 mod view;
 mod web;
 
-use args::{Cli, Command, Global, LogFormat};
+use args::{Cli, Command, LogFormat, OutputArgs};
 use failure::Failure;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -68,7 +68,7 @@ use tracing_subscriber::prelude::*;
 /// Runs the `rgroups` command.
 pub fn main() -> ExitCode {
     let cli = Cli::from_command_line(std::env::args_os());
-    execute(&cli.global, default_log(&cli.command), || run(&cli))
+    execute(&cli.global.output, default_log(&cli.command), || run(&cli))
 }
 
 /// Runs the `rgroups` command inside another program, and returns its exit code. `launcher` is the
@@ -76,31 +76,31 @@ pub fn main() -> ExitCode {
 pub fn main_embedded(launcher: Vec<OsString>, arguments: Vec<OsString>) -> u8 {
     launcher::set(launcher);
     let cli = Cli::from_command_line(std::iter::once("rgroups".into()).chain(arguments));
-    exit_code_of(&cli.global, default_log(&cli.command), || run(&cli))
+    exit_code_of(&cli.global.output, default_log(&cli.command), || run(&cli))
 }
 
 /// Sets up colour and logging, runs `command` and reports its failure, if any. `default_log` is the
 /// log filter that applies without `--log`.
 pub fn execute(
-    global: &Global,
+    options: &OutputArgs,
     default_log: &str,
     command: impl FnOnce() -> Result<u8, Failure>,
 ) -> ExitCode {
-    ExitCode::from(exit_code_of(global, default_log, command))
+    ExitCode::from(exit_code_of(options, default_log, command))
 }
 
 fn exit_code_of(
-    global: &Global,
+    options: &OutputArgs,
     default_log: &str,
     command: impl FnOnce() -> Result<u8, Failure>,
 ) -> u8 {
-    global.color.apply();
+    options.color.apply();
     let default_log = default_log.parse().expect("the default filter is valid");
-    start_log(global.log.clone().unwrap_or(default_log), global.log_format);
+    start_log(options.log.clone().unwrap_or(default_log), options.log_format);
     match command() {
         Ok(code) => code,
         Err(failure) => {
-            failure.report(global.json);
+            failure.report(options.json);
             failure.exit_code()
         }
     }
@@ -108,7 +108,7 @@ fn exit_code_of(
 
 /// Runs the subcommand and returns its exit code.
 fn run(cli: &Cli) -> Result<u8, Failure> {
-    let json = cli.global.json;
+    let json = cli.global.output.json;
     match &cli.command {
         #[cfg(not(feature = "decode"))]
         Command::Decode(_) => Err(not_built("decode")),

@@ -19,22 +19,22 @@ const DEFAULT_LOG: &str = "warn";
 
 fn main() -> ExitCode {
     match Command::from_command_line() {
-        Command::Sim { global, args } => {
-            execute(&global, DEFAULT_LOG, || simulate::run(&args, global.json))
+        Command::Sim { output, args } => {
+            execute(&output, DEFAULT_LOG, || simulate::run(&args, output.json))
         }
-        Command::Bench { global, args } => {
-            execute(&global, DEFAULT_LOG, || block_on(bench::run(&args, global.json)))
+        Command::Bench { output, args } => {
+            execute(&output, DEFAULT_LOG, || block_on(bench::run(&args, output.json)))
         }
-        Command::BenchMember { global, args } => {
-            execute(&global, DEFAULT_LOG, || block_on(bench_member(args)))
+        Command::BenchMember { output, args } => {
+            execute(&output, DEFAULT_LOG, || block_on(bench_member(args)))
         }
         #[cfg(unix)]
         Command::Blackbox(action) => blackbox::main(action),
         #[cfg(target_os = "linux")]
         Command::Interference(args) => interference::main(&args),
         #[cfg(target_os = "linux")]
-        Command::InterferenceMember { global, args } => {
-            execute(&global, "error", || block_on(interference::run_member(&args)))
+        Command::InterferenceMember { output, args } => {
+            execute(&output, "error", || block_on(interference::run_member(&args)))
         }
     }
 }

@@ -46,10 +46,16 @@ pub(crate) struct Cli {
 #[derive(Debug, Args)]
 // In the help text, these follow the options of a subcommand.
 #[command(next_display_order = 100)]
-pub struct Global {
-    /// The protocol stack and its overrides.
+pub(crate) struct Global {
     #[command(flatten)]
-    pub stack: StackArgs,
+    pub(crate) stack: StackArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// Options that format the output and the log.
+#[derive(Debug, Args)]
+pub struct OutputArgs {
     /// Print JSON: a single object, or one object per line for streaming output.
     #[arg(long, global = true, help_heading = OUTPUT)]
     pub json: bool,

@@ -8,18 +8,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 impl BenchAction {
-    /// Returns the options of the worker processes, if this benchmark has them.
-    pub(super) fn workers(&mut self) -> Option<&mut WorkerArgs> {
+    /// Fills in the values that follow from other options.
+    pub(super) fn complete(&mut self) {
         match self {
-            BenchAction::Mcast(a) => Some(&mut a.workers),
-            BenchAction::Rpc(a) => Some(&mut a.workers),
-            BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => Some(&mut calls.workers),
-            BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.workers),
-            BenchAction::Idle(_)
-            | BenchAction::Compare { .. }
-            | BenchAction::Store(_)
-            | BenchAction::Table(_)
-            | BenchAction::Overload(_) => None,
+            BenchAction::Mcast(a) => a.workers.complete(),
+            BenchAction::Rpc(a) => a.workers.complete(),
+            BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => calls.workers.complete(),
+            BenchAction::Join(a) | BenchAction::Crash(a) => a.workers.complete(),
+            BenchAction::Store(a) => a.stack = a.stack.normalized(),
+            BenchAction::Table(a) | BenchAction::Overload(a) => a.stack = a.stack.normalized(),
+            BenchAction::Idle(_) | BenchAction::Compare { .. } => {}
         }
     }
 }
@@ -150,15 +148,13 @@ pub(crate) struct WorkerArgs {
     /// Delivery order of multicasts, for the benchmarks that offer a choice.
     #[arg(skip)]
     pub(crate) order: MulticastOrder,
-    /// Filled in from the global options.
-    #[arg(skip)]
+    #[command(flatten)]
     pub(crate) stack: StackArgs,
 }
 
 impl WorkerArgs {
-    /// Fills in the values that follow from other options.
-    pub(super) fn complete(&mut self, stack: StackArgs) {
-        self.stack = stack;
+    fn complete(&mut self) {
+        self.stack = self.stack.normalized();
         if !self.hosts.is_empty() {
             self.nodes = u8::try_from(self.hosts.len()).unwrap_or(u8::MAX);
         }
@@ -276,8 +272,7 @@ pub(crate) struct StoreArgs {
     /// Fail if a workload ends this much too late.
     #[arg(long, value_parser = duration, default_value = "20s", value_name = "TIME")]
     pub(crate) timeout: Duration,
-    /// Filled in from the global options.
-    #[arg(skip)]
+    #[command(flatten)]
     pub(crate) stack: StackArgs,
 }
 
@@ -403,8 +398,7 @@ pub(crate) struct TableArgs {
     /// Run only the workloads whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     pub(crate) only: Option<String>,
-    /// Filled in from the global options.
-    #[arg(skip)]
+    #[command(flatten)]
     pub(crate) stack: StackArgs,
 }
 
@@ -456,8 +450,7 @@ pub(crate) struct BenchMemberArgs {
     pub(crate) loss: f64,
     #[arg(long, value_enum, default_value_t)]
     pub(crate) order: MulticastOrder,
-    /// Filled in from the global options.
-    #[arg(skip)]
+    #[command(flatten)]
     pub(crate) stack: StackArgs,
 }
 

@@ -14,10 +14,8 @@ pub(crate) use link::Link;
 pub(crate) use rgroups_cli::args::{StackArgs, Transport};
 pub(crate) use sim::{ReachArgs, ScenarioOptions, SimAction, SimArgs};
 
-use clap::error::ErrorKind;
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
-use rgroups_cli::args::{Global, duration};
+use clap::Parser;
+use rgroups_cli::args::{OutputArgs, duration};
 
 /// Development tools for rgroups: the simulator, the benchmarks, the black-box fault test and the
 /// interference matrix.
@@ -26,12 +24,10 @@ use rgroups_cli::args::{Global, duration};
 pub(crate) enum Command {
     /// Run clusters in a deterministic, seeded simulator.
     ///
-    /// The seed or the script determines the stack, so the connection options are refused.
-    ///
     /// Example: cargo dev sim run --seeds 100 --profile lossy --members 5
     Sim {
         #[command(flatten)]
-        global: Global,
+        output: OutputArgs,
         #[command(flatten)]
         args: SimArgs,
     },
@@ -43,7 +39,7 @@ pub(crate) enum Command {
     /// Example: cargo dev-bench mcast --nodes 4 --time 5s
     Bench {
         #[command(flatten)]
-        global: Global,
+        output: OutputArgs,
         #[command(flatten)]
         args: BenchArgs,
     },
@@ -70,7 +66,7 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     InterferenceMember {
         #[command(flatten)]
-        global: Global,
+        output: OutputArgs,
         #[command(flatten)]
         args: crate::interference::MemberArgs,
     },
@@ -78,81 +74,30 @@ pub(crate) enum Command {
     #[command(hide = true)]
     BenchMember {
         #[command(flatten)]
-        global: Global,
+        output: OutputArgs,
         #[command(flatten)]
         args: BenchMemberArgs,
     },
 }
 
 impl Command {
-    /// Parses the command line, and copies the stack options into the arguments of the subcommand.
-    /// Exits on a usage error.
+    /// Parses the command line, and fills in the values that follow from other options. Exits on a
+    /// usage error.
     pub(crate) fn from_command_line() -> Self {
-        let matches = Self::command().get_matches();
-        let mut command = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        if let Some((name, reason)) = command.fixed_stack()
-            && let Some((_, options)) = matches.subcommand()
-            && let Some(option) = given_stack_option(options)
-        {
-            let message = format!("`{option}` has no effect on `{name}`: {reason}");
-            Self::command().error(ErrorKind::ArgumentConflict, message).exit();
-        }
+        let mut command = Self::parse();
         match &mut command {
-            Command::Bench { global, args } => {
-                match &mut args.action {
-                    BenchAction::Store(a) => a.stack = global.stack.normalized(),
-                    BenchAction::Table(a) | BenchAction::Overload(a) => {
-                        a.stack = global.stack.normalized();
-                    }
-                    _ => {}
-                }
-                if let Some(workers) = args.action.workers() {
-                    workers.complete(global.stack.normalized());
-                }
-            }
-            Command::BenchMember { global, args } => args.stack = global.stack.normalized(),
-            Command::Sim { .. } => {}
-            #[cfg(unix)]
-            Command::Blackbox(_) => {}
-            #[cfg(target_os = "linux")]
-            Command::Interference(_) | Command::InterferenceMember { .. } => {}
+            Command::Bench { args, .. } => args.action.complete(),
+            Command::BenchMember { args, .. } => args.stack = args.stack.normalized(),
+            _ => {}
         }
         command
-    }
-
-    /// Returns the subcommand's name and the reason, if the stack options cannot affect it.
-    fn fixed_stack(&self) -> Option<(&'static str, &'static str)> {
-        match self {
-            Command::Sim { .. } => Some((
-                "sim",
-                "the seed determines the stack; use `set` in a scenario script to change an attribute",
-            )),
-            Command::Bench { args, .. } => match args.action {
-                BenchAction::Idle(_) => Some(("bench idle", "it uses the in-process stack")),
-                BenchAction::Compare { .. } => Some(("bench compare", "it starts no members")),
-                _ => None,
-            },
-            _ => None,
-        }
-    }
-}
-
-/// Returns the name of an option of [`StackArgs`] that is on the command line. Environment variables
-/// do not count, because they may be set for other commands.
-fn given_stack_option(matches: &ArgMatches) -> Option<String> {
-    let stack = StackArgs::augment_args(clap::Command::new("stack"));
-    let option = stack.get_arguments().find(|option| {
-        matches.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
-    })?;
-    match option.get_long() {
-        Some(long) => Some(format!("--{long}")),
-        None => option.get_short().map(|short| format!("-{short}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::CommandFactory;
 
     #[test]
     fn clap_definition_is_consistent() {

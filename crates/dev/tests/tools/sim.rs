@@ -31,22 +31,19 @@ fn sim_reach_prints_a_scenario_only_if_a_seed_reaches_the_mark() {
 }
 
 #[test]
-fn commands_with_a_fixed_stack_refuse_connection_options() {
-    let cases: [(&[&str], &str); 4] = [
-        (&["sim", "replay", "7", "-D", "MFC.max_credits=1M"], "`-D` has no effect on `sim`"),
-        (&["sim", "--config=tcp.xml", "replay", "7"], "`--config` has no effect on `sim`"),
-        (
-            &["bench", "idle", "--time=1ms", "--insecure"],
-            "`--insecure` has no effect on `bench idle`",
-        ),
-        (
-            &["bench", "compare", "a", "b", "--key-file=k"],
-            "`--key-file` has no effect on `bench compare`",
-        ),
+fn commands_with_a_fixed_stack_have_no_connection_options() {
+    let commands: [&[&str]; 3] = [
+        &["sim", "replay", "7"],
+        &["bench", "idle", "--time=1ms"],
+        &["bench", "compare", "a", "b"],
     ];
-    for (arguments, message) in cases {
-        let ended = PROGRAM.run(arguments);
+    for command in commands {
+        let ended = PROGRAM.run(&[command, &["--insecure"]].concat());
         assert_eq!(ended.code, Some(2), "{ended:?}");
-        assert!(ended.stderr.contains(message), "{ended:?}");
+        assert!(ended.stderr.contains("unexpected argument '--insecure'"), "{ended:?}");
+
+        let help = PROGRAM.run(&[command, &["--help"]].concat()).stdout.join("\n");
+        assert!(help.contains("Output options"), "{help}");
+        assert!(!help.contains("Connection options"), "{help}");
     }
 }
