@@ -3,7 +3,7 @@
 
 use super::comparison::PARTIAL_SUCCESS;
 use super::{java, key, machine};
-use crate::args::{Implementation, TableArgs};
+use crate::args::{Implementation, StackArgs, TableArgs};
 use rgroups_cli::failure::Failure;
 use rgroups_cli::output;
 use serde_json::{Value, json};
@@ -18,6 +18,21 @@ pub(super) struct Workload {
     /// The arguments of `cargo dev-bench` that run the workload.
     args: Vec<String>,
     shown: Metrics,
+}
+
+impl Workload {
+    /// Passes the connection options on, unless the workload is `idle`, which has none.
+    fn add_stack_options(&mut self, stack: &StackArgs) {
+        if self.args[0] == "idle" {
+            return;
+        }
+        for option in stack.file_options() {
+            self.args.push(option.to_string_lossy().into_owned());
+        }
+        for definition in &stack.define {
+            self.args.extend(["-D".to_owned(), definition.clone()]);
+        }
+    }
 }
 
 /// The metrics shown for a workload: the name in its result, and a template in which `#` is the
@@ -142,8 +157,7 @@ pub(super) async fn run(
         loads.retain(|load| load.name.contains(text.as_str()));
     }
     for load in &mut loads {
-        let options = a.stack.file_options().into_iter();
-        load.args.extend(options.map(|option| option.to_string_lossy().into_owned()));
+        load.add_stack_options(&a.stack);
     }
     if loads.is_empty() {
         return Err(Failure::usage("cannot select workloads: no workload name matches --only"));
@@ -255,6 +269,26 @@ fn format_number(n: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::args::{self, BenchAction};
+    use clap::Parser;
+
+    fn parse<'a>(arguments: impl IntoIterator<Item = &'a str>) -> BenchAction {
+        match args::Command::try_parse_from(["rgroups-dev", "bench"].into_iter().chain(arguments)) {
+            Ok(args::Command::Bench { args, .. }) => args.action,
+            Ok(_) => unreachable!("the command is `bench`"),
+            Err(error) => panic!("{error}"),
+        }
+    }
+
+    #[test]
+    fn every_workload_accepts_the_options_of_the_table() {
+        let options = "table --peer=java --insecure --config=tcp.xml -D MFC.max_credits=3M";
+        let BenchAction::Table(table) = parse(options.split(' ')) else { panic!("not a table") };
+        for mut workload in targets(&table).into_iter().chain(overload(&table)) {
+            workload.add_stack_options(&table.stack);
+            parse(workload.args.iter().map(String::as_str));
+        }
+    }
 
     #[test]
     fn row_shows_medians_and_ratios() {

@@ -50,6 +50,13 @@ fn table_passes_insecure_on_to_its_workloads() {
     }
 }
 
+#[test]
+fn table_passes_definitions_on_to_its_workloads() {
+    let table = ["table", "--only=join of the 4th member, tcp", "--rounds=1"];
+    let ended = bench(&[&table[..], &["-D", "MFC.max_credits=3M"]].concat());
+    assert_eq!(ended.objects()[0]["result"]["define"], json!(["MFC.max_credits=3M"]), "{ended:?}");
+}
+
 /// The command fails if two members deliver in different orders.
 #[test]
 fn mcast_supports_total_and_uniform_order() {
