@@ -15,3 +15,11 @@ pub fn duration_or(default: Duration) -> Duration {
         Err(_) => default,
     }
 }
+
+/// Returns the number in the environment variable `name`, or `default` if the variable is not set.
+pub fn number_or(name: &str, default: u64) -> u64 {
+    match std::env::var(name) {
+        Ok(text) => text.parse().unwrap_or_else(|error| panic!("invalid {name} {text:?}: {error}")),
+        Err(_) => default,
+    }
+}

@@ -54,7 +54,6 @@ mod roles;
 mod routes;
 mod rpc;
 mod security;
-mod seed_range;
 mod shard_cycles;
 mod shards;
 #[cfg(unix)]

@@ -4,13 +4,13 @@
 //! and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{join, ms, secs, size, until};
 use futures_util::future::join_all;
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Wait};
 use rgroups::testing::TestNet;
 use rgroups::{Address, Channel};
 use rgroups_core::Rng;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -184,7 +184,7 @@ impl Run {
 
 #[test]
 fn results_tell_the_truth_and_no_request_starts_late() {
-    let seeds = SeedRange::from_env(8);
+    let seeds = SeedRange::from_env(1, 8);
     let total = seeds.total();
     let mut coverage = BTreeMap::new();
     for seed in seeds {

@@ -3,11 +3,11 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 12), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{has_voters, ms, secs, until};
 use rgroups::testing::TestNet;
 use rgroups::{Channel, ChannelBuilder};
 use rgroups_core::Rng;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -70,7 +70,7 @@ async fn run(seed: u64, net: TestNet) {
 
 #[test]
 fn replicas_found_one_store() {
-    for seed in SeedRange::from_env(12) {
+    for seed in SeedRange::from_env(1, 12) {
         println!("seed {seed}");
         TestNet::run(seed, async |net| run(seed, net).await);
     }

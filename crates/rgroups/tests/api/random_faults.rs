@@ -5,13 +5,13 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{check_at_rest_after_crashes, is_available, join, ms, secs, size, until};
 use rgroups::rpc::{CallError, CallOptions, Method, RpcError, Targets};
 use rgroups::testing::{Host, TestNet};
 use rgroups::topic::{Gap, Item};
 use rgroups::{Address, Channel, CoordinationErrorKind, LockGuard};
 use rgroups_core::Rng;
+use rgroups_test_support::SeedRange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::time::{sleep, timeout};
@@ -324,7 +324,7 @@ fn run(network_seed: u64, fault_seed: u64) -> Vec<String> {
 #[test]
 fn services_stay_safe_and_recover_under_random_faults() {
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed, *seed)).is_err();
-    let failed = Vec::from_iter(SeedRange::from_env(2).filter(fails));
+    let failed = Vec::from_iter(SeedRange::from_env(1, 2).filter(fails));
     assert!(failed.is_empty(), "the seeds {failed:?} failed");
 }
 

@@ -4,7 +4,6 @@
 //! and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{join, ms, secs, size, until};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -12,6 +11,7 @@ use rgroups::testing::TestNet;
 use rgroups::topic::{Subscription, Topic};
 use rgroups::{Address, Channel};
 use rgroups_core::Rng;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -145,7 +145,7 @@ async fn run(net: TestNet, seed: u64) -> Duration {
 
 #[test]
 fn slow_reader_beside_a_publisher_causes_no_error() {
-    let seeds = SeedRange::from_env(8);
+    let seeds = SeedRange::from_env(1, 8);
     let total = seeds.total();
     let mut long_waits = 0;
     for seed in seeds {

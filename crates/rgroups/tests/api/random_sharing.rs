@@ -4,12 +4,12 @@
 //! application's own functions observe.
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{ms, secs};
 use rgroups::rpc::{Method, RoutedOptions};
 use rgroups::shards::{Shard, ShardClient, Shards, TransferError};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, LockGuard};
+use rgroups_test_support::SeedRange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -421,7 +421,7 @@ fn check_requests(observed: &mut Observed, is_calm: bool) {
 
 #[test]
 fn shards_have_one_owner_and_requests_run_at_most_once() {
-    let seeds = SeedRange::from_env(4);
+    let seeds = SeedRange::from_env(1, 4);
     let total = seeds.total();
     let (mut situations, mut failed) = (BTreeMap::<&str, u64>::new(), Vec::new());
     for seed in seeds {

@@ -3,11 +3,11 @@
 //! `RGROUPS_SEEDS` sets the number of seeds (default 2), and `RGROUPS_SEED` the first one (default 1).
 
 use crate::random_network::Network;
-use crate::seed_range::SeedRange;
 use crate::simulated::{has_voters, ms, secs, until};
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, StoreId, StoreRole};
 use rgroups_core::Rng;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::sleep;
@@ -127,7 +127,7 @@ async fn run(seed: u64, net: TestNet) {
 
 #[test]
 fn counter_never_repeats_while_workers_come_and_go() {
-    for seed in SeedRange::from_env(2) {
+    for seed in SeedRange::from_env(1, 2) {
         println!("seed {seed}");
         TestNet::run(seed, async |net| run(seed, net).await);
     }

@@ -6,6 +6,7 @@ use rgroups::testing::{Host, TestNet};
 use rgroups::{
     Availability, Channel, ChannelBuilder, CoordinationError, CoordinationErrorKind, MapEvent,
 };
+use rgroups_test_support::number_or;
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -20,11 +21,6 @@ pub(crate) const fn secs(n: u64) -> Duration {
 
 pub(crate) const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
-}
-
-/// Returns the number in the environment variable `name`, or `default` if it is not set.
-pub(crate) fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
 thread_local! {
@@ -65,7 +61,7 @@ pub(crate) async fn each<F: Future, const N: usize>(futures: [F; N]) -> [F::Outp
 /// Runs `test` on a new network. Panics if it has not finished after 15 virtual minutes.
 pub(crate) fn simulate(test: impl AsyncFnOnce(TestNet)) {
     let limited = async |net| timeout(secs(900), test(net)).await;
-    TestNet::run(setting("RGROUPS_SEED", 1), limited).expect("the test finishes");
+    TestNet::run(number_or("RGROUPS_SEED", 1), limited).expect("the test finishes");
 }
 
 /// Waits until `condition` holds. Panics after 3 minutes.

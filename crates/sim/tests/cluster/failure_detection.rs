@@ -1,12 +1,12 @@
 //! Accuracy of failure detection. A member that is late, or unreachable over one path, is not
 //! considered dead, and every exclusion has an accuser and evidence.
 
-use crate::seed_range::seeds;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Evidence, Rng, Trace};
 use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
 use rgroups_sim::history::{EventKind, HistoryEntry};
 use rgroups_sim::network::Link;
+use rgroups_test_support::SeedRange;
 
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 const SECOND: Duration = Duration::from_secs(1);
@@ -184,7 +184,7 @@ fn every_exclusion_has_accuser_and_evidence() {
 #[test]
 fn crashed_member_is_excluded_after_its_accuser_departs() {
     let mut slow = Vec::new();
-    for seed in seeds(200) {
+    for seed in SeedRange::from_env(0, 200) {
         let mut rng = Rng::new(seed);
         let plan = plans()[seed as usize % 2].clone();
         let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(seed, plan) });

@@ -1,10 +1,10 @@
 //! Discovery of an existing group under packet loss.
 
-use crate::seed_range::seeds;
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings};
+use rgroups_test_support::SeedRange;
 
 /// Returns the duration of the join, or `None` if the joiner founded a group of its own.
 fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
@@ -23,8 +23,8 @@ fn joins(seed: u64, plan: StackPlan, loss: f64) -> Option<Duration> {
 
 #[test]
 fn joiner_finds_group_under_20_percent_loss() {
-    let seeds = seeds(200);
-    let runs = seeds.end - seeds.start;
+    let seeds = SeedRange::from_env(0, 200);
+    let runs = seeds.total();
     let alone = seeds.filter(|s| joins(*s, StackPlan::udp(), 0.2).is_none()).count() as u64;
     // A request and its response both arrive with probability 0.64, so eight consecutive attempts
     // fail once in 3,500 runs.

@@ -1,12 +1,12 @@
 //! Concurrent leaves: every leaving member receives a confirmation, in whichever order they leave.
 
-use crate::seed_range::seeds;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
 use rgroups_sim::cluster::transport_addresses;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Settings};
+use rgroups_test_support::SeedRange;
 
 /// Selects one of the four presets, or the UDP or TCP preset with view synchrony.
 fn plan(seed: u64) -> StackPlan {
@@ -49,7 +49,8 @@ fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
 }
 
 fn assert_all_confirmed(losses: &[f64], stay: impl Fn(u64) -> usize) {
-    let runs = losses.iter().flat_map(|loss| seeds(100).map(move |seed| (seed, *loss)));
+    let runs =
+        losses.iter().flat_map(|loss| SeedRange::from_env(0, 100).map(move |seed| (seed, *loss)));
     let failed: Vec<String> = runs.filter_map(|(seed, loss)| run(seed, loss, stay(seed))).collect();
     assert!(failed.is_empty(), "{} runs failed:\n{}", failed.len(), failed.join("\n"));
 }

@@ -1,6 +1,5 @@
 //! Tests of whole clusters in virtual time.
 
-mod seed_range;
 mod state_common;
 
 mod acknowledgements;

@@ -12,16 +12,14 @@
 //! `RGROUPS_SEED` sets the first seed. With `RGROUPS_SEEDS=1`, a failing seed prints its
 //! transcript.
 
-use crate::seed_range::{is_single_seed, seeds};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Trace};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::oracle::tails;
 use rgroups_sim::{Cluster, Outgoing, Settings};
+use rgroups_test_support::{SeedRange, number_or};
 use std::collections::BTreeSet;
-use std::ops::Range;
-use std::time::{Duration as RealTime, Instant};
 
 /// Draws a group size from 3 to 50, such that half of the groups have fewer than 12 members.
 fn members(rng: &mut Rng) -> usize {
@@ -45,7 +43,7 @@ fn run(seed: u64, extra_crashes: usize) -> Outcome {
     let members = members(&mut rng).max(3 + extra_crashes);
     let names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
     let settings = Settings::new(seed, StackPlan::udp());
-    let keep_lines = is_single_seed();
+    let keep_lines = number_or("RGROUPS_SEEDS", 0) == 1;
     let mut cluster = Cluster::new(Settings { sampling: None, keep_lines, ..settings });
     cluster.form(&names);
     let victim = &names[rng.below(members as u64) as usize];
@@ -111,47 +109,44 @@ fn run(seed: u64, extra_crashes: usize) -> Outcome {
     Outcome { members, incomplete, repaired }
 }
 
-/// Runs all seeds and prints progress. Returns the number of seeds in which a tail was repaired.
-fn run_all(seeds: Range<u64>, extra_crashes: usize, each: impl Fn(u64, &Outcome)) -> u64 {
-    let (mut repaired, mut incomplete, mut largest) = (0, 0, 0);
-    let began = Instant::now();
-    let mut last_progress = began;
-    for seed in seeds.clone() {
+/// Runs all seeds and prints a summary. Returns the number of seeds in which a tail was repaired.
+fn run_all(
+    seeds: impl Iterator<Item = u64>,
+    extra_crashes: usize,
+    each: impl Fn(u64, &Outcome),
+) -> u64 {
+    let (mut runs, mut repaired, mut incomplete, mut largest) = (0, 0, 0, 0);
+    for seed in seeds {
         let outcome = run(seed, extra_crashes);
         each(seed, &outcome);
+        runs += 1;
         repaired += u64::from(outcome.repaired);
         incomplete += u64::from(outcome.incomplete > 0);
         largest = largest.max(outcome.members);
-        if last_progress.elapsed() > RealTime::from_secs(10) || seed + 1 == seeds.end {
-            last_progress = Instant::now();
-            println!(
-                "{} further crashes: {} of {} seeds, up to {largest} members, {repaired} repaired, \
-                 {incomplete} incomplete, {:.0} s",
-                extra_crashes,
-                seed + 1 - seeds.start,
-                seeds.end - seeds.start,
-                began.elapsed().as_secs_f64()
-            );
-        }
     }
+    println!(
+        "{extra_crashes} further crashes: {runs} seeds, up to {largest} members, \
+         {repaired} repaired, {incomplete} incomplete"
+    );
     repaired
 }
 
 #[test]
 fn survivors_agree_on_tail_of_crashed_sender() {
-    let seeds = seeds(40);
-    let repaired = run_all(seeds.clone(), 0, |seed, outcome| {
+    let seeds = SeedRange::from_env(0, 40);
+    let total = seeds.total();
+    let repaired = run_all(seeds, 0, |seed, outcome| {
         assert_eq!(outcome.incomplete, 0, "seed {seed}: incomplete flush after a single crash");
     });
-    assert!(repaired * 4 > seeds.end - seeds.start, "only {repaired} seeds needed a repair");
+    assert!(repaired * 4 > total, "only {repaired} seeds needed a repair");
 }
 
 #[test]
 fn survivors_agree_despite_more_crashes_during_repair() {
     for extra_crashes in [1, 2] {
-        let seeds = seeds(40);
-        let half = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(2);
-        run_all(half, extra_crashes, |_, _| {});
+        let seeds = SeedRange::from_env(0, 40);
+        let half = seeds.total().div_ceil(2) as usize;
+        run_all(seeds.take(half), extra_crashes, |_, _| {});
     }
 }
 

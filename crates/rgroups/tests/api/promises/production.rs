@@ -4,11 +4,12 @@
 //! Simulated TCP has no TLS, which [`sockets`](super::sockets) adds. An even `RGROUPS_SEED` selects UDP
 //! instead, where the key encrypts each datagram.
 
-use crate::simulated::{LEASE, has_voters, ms, secs, setting, simulate, size, until};
+use crate::simulated::{LEASE, has_voters, ms, secs, simulate, size, until};
 use rgroups::rpc::Method;
 use rgroups::security::ClusterKey;
 use rgroups::testing::{Host, TestNet};
 use rgroups::{Channel, ChannelBuilder, Config, Event, View};
+use rgroups_test_support::number_or;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,7 +25,7 @@ pub(super) const ECHO: Method<u32, u32> = Method::new("echo");
 
 /// Runs `test` on a new network.
 pub(super) fn in_production(test: impl AsyncFnOnce(&Deployment)) {
-    let uses_tcp = setting("RGROUPS_SEED", 1) % 2 == 1;
+    let uses_tcp = number_or("RGROUPS_SEED", 1) % 2 == 1;
     in_production_with(if uses_tcp { Config::tcp([]) } else { Config::udp() }, test);
 }
 

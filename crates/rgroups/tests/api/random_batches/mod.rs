@@ -7,7 +7,7 @@ mod history;
 mod oracles;
 mod scenario;
 
-use crate::seed_range::SeedRange;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds to which the [`FLOORS`] refer.
@@ -28,7 +28,7 @@ const FLOORS: [(&str, u64); 9] = [
 
 #[test]
 fn confirmations_report_what_their_handle_has_not_seen() {
-    let seeds = SeedRange::from_env(FLOOR_SEEDS);
+    let seeds = SeedRange::from_env(1, FLOOR_SEEDS);
     let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::new();

@@ -11,7 +11,7 @@ mod scenario;
 mod state_gaps;
 mod subscriber;
 
-use crate::seed_range::SeedRange;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds that `.ci/run` checks.
@@ -51,7 +51,7 @@ const FLOORS: [(&str, u64); 25] = [
 
 #[test]
 fn topics_and_rpc_keep_their_guarantees() {
-    let seeds = SeedRange::from_env(6);
+    let seeds = SeedRange::from_env(1, 6);
     let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<&str, u64>::new();

@@ -8,7 +8,7 @@ mod history;
 mod scenario;
 
 use self::scenario::{Disks, run};
-use crate::seed_range::SeedRange;
+use rgroups_test_support::SeedRange;
 use std::collections::BTreeMap;
 
 /// The number of seeds that `.ci/run` checks.
@@ -40,7 +40,7 @@ const FLOORS: [(&str, u64); 20] = [
 
 #[test]
 fn store_is_linearizable_and_never_has_two_holders() {
-    let seeds = SeedRange::from_env(2);
+    let seeds = SeedRange::from_env(1, 2);
     let total = seeds.total();
     let mut failed = Vec::new();
     let mut coverage = BTreeMap::<String, u64>::new();
@@ -71,7 +71,7 @@ fn store_is_linearizable_and_never_has_two_holders() {
 #[test]
 #[ignore = "needs time"]
 fn same_seed_gives_the_same_history() {
-    for seed in SeedRange::from_env(2) {
+    for seed in SeedRange::from_env(1, 2) {
         assert!(run(seed, Disks::Honest) == run(seed, Disks::Honest), "seed {seed}");
     }
 }

@@ -1,13 +1,13 @@
 //! The store and other control traffic on links that the application fills.
 
 use super::{Load, Node, write};
-use crate::seed_range::SeedRange;
 use crate::simulated::{has_voters, is_leader, join, ms, until};
 use bytes::Bytes;
 use rgroups::Config;
 use rgroups::codec::Raw;
 use rgroups::rpc::Method;
 use rgroups::testing::TestNet;
+use rgroups_test_support::SeedRange;
 use tokio::time::{Instant, sleep, timeout};
 
 const FETCH: Method<(), Bytes> = Method::new("fetch");
@@ -176,7 +176,7 @@ fn large_writes_to_many_replicas_end_no_lease_on_slow_udp_links() {
 
 #[test]
 fn store_works_beside_floods_of_all_members_on_slow_udp_links() {
-    for seed in SeedRange::from_env(2) {
+    for seed in SeedRange::from_env(1, 2) {
         TestNet::run(seed, async |net| {
             let mut nodes = Vec::from(voters(&net, &Config::udp(), 2).await);
             for name in ["D", "E", "F"] {

@@ -1,8 +1,9 @@
 //! The conditions under which replicas found a store.
 
 use super::*;
-use crate::simulated::{LEASE, failure, is_available, secs, setting, simulate, size};
+use crate::simulated::{LEASE, failure, is_available, secs, simulate, size};
 use rgroups::{CoordinationErrorKind, Diagnose};
+use rgroups_test_support::number_or;
 use std::collections::BTreeSet;
 
 #[test]
@@ -107,7 +108,7 @@ async fn assert_one_store(replicas: Vec<JoinHandle<Option<(Channel, i64)>>>) {
 fn brief_partition_at_any_point_leaves_one_store() {
     for offset in 80..140 {
         println!("the partition begins after {offset} ms");
-        TestNet::run(setting("RGROUPS_SEED", 1) + offset, async |net| {
+        TestNet::run(number_or("RGROUPS_SEED", 1) + offset, async |net| {
             net.set_latency(ms(10), ms(9));
             let [a, b, c, d, e, client] = net.hosts(["A", "B", "C", "D", "E", "client"]);
             let mut replicas = Vec::new();
@@ -171,7 +172,7 @@ fn churn_does_not_prolong_the_wait_for_the_first_replica() {
 fn two_foundings_at_once_leave_one_store() {
     for offset in (0..250).step_by(10) {
         println!("the later replicas start after {offset} ms");
-        TestNet::run(setting("RGROUPS_SEED", 1) + offset, async |net| {
+        TestNet::run(number_or("RGROUPS_SEED", 1) + offset, async |net| {
             net.set_latency(ms(10), ms(9));
             let _client = Node::client(&net).await;
             let mut replicas = start_behind_a_failed_link(&net).await;

@@ -1,7 +1,8 @@
 //! A crash of a founder at each step of a founding.
 
 use super::*;
-use crate::simulated::{is_available, secs, setting, size};
+use crate::simulated::{is_available, secs, size};
+use rgroups_test_support::number_or;
 use std::sync::{Arc, Mutex};
 
 /// The latency of the network in milliseconds, and the distance between two crashes. Each message is thus
@@ -130,7 +131,7 @@ async fn crash_founder(net: &TestNet, victim: usize, offset: Duration, sequel: S
 
 #[test]
 fn crash_of_a_founder_at_any_point_leaves_one_store() {
-    let seed = setting("RGROUPS_SEED", 1);
+    let seed = number_or("RGROUPS_SEED", 1);
     let duration = duration_of_a_founding(seed);
     // A founds the store. B stands for the other two founders.
     for (victim, name) in ["A", "B"].into_iter().enumerate() {
@@ -152,7 +153,7 @@ fn crash_of_a_founder_at_any_point_leaves_one_store() {
 /// may be established at a replica that is down.
 #[test]
 fn remnant_of_an_earlier_founding_leaves_the_majority_of_a_later_one_intact() {
-    let seed = setting("RGROUPS_SEED", 1);
+    let seed = number_or("RGROUPS_SEED", 1);
     let duration = duration_of_a_founding(seed);
     let offsets = || (0..=duration).step_by(LATENCY as usize);
     for (first, second) in
@@ -190,7 +191,7 @@ fn remnant_of_an_earlier_founding_leaves_the_majority_of_a_later_one_intact() {
 /// After a crash at any step, the remaining founders either complete the founding or say that they are too few.
 #[test]
 fn founding_that_cannot_complete_is_reported() {
-    let seed = setting("RGROUPS_SEED", 1);
+    let seed = number_or("RGROUPS_SEED", 1);
     let duration = duration_of_a_founding(seed);
     for victims in [&[0][..], &[1, 2]] {
         for offset in (0..=duration).step_by(LATENCY as usize) {

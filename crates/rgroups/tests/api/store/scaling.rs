@@ -1,10 +1,10 @@
 //! The procedure for scaling down in `docs/guide/operations.md`.
 
 use super::*;
-use crate::seed_range::SeedRange;
 use crate::simulated::{secs, simulate};
 use futures_util::future::join_all;
 use rgroups::Config;
+use rgroups_test_support::SeedRange;
 
 /// The settings of the StatefulSet, which the procedure does not change.
 fn pod(builder: ChannelBuilder) -> ChannelBuilder {
@@ -68,7 +68,7 @@ fn scaling_down_too_early_is_undone_by_scaling_up() {
 #[test]
 fn lock_outlasts_the_leave_of_all_voters_on_slow_links() {
     let mut lost_in = Vec::new();
-    for seed in SeedRange::from_env(20) {
+    for seed in SeedRange::from_env(1, 20) {
         TestNet::run(seed, async |net| {
             net.set_latency(ms(60), ms(60));
             net.set_loss(0.02);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use rgroups_test_support::SeedRange;
 
 use super::{entry, reset};
 use crate::StoreId;
@@ -103,15 +104,12 @@ impl Directory {
     }
 }
 
-fn seeds(default: u64) -> u64 {
-    std::env::var("RGROUPS_SEEDS").map_or(default, |count| count.parse().unwrap())
-}
-
 #[test]
 fn random_flip_is_harmless_or_refused() {
-    let count = seeds(100);
+    let seeds = SeedRange::from_env(0, 100);
+    let count = seeds.total();
     let mut refused = 0;
-    for seed in 0..count {
+    for seed in seeds {
         println!("seed {seed}");
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut directory = Directory::new();
@@ -138,7 +136,7 @@ fn random_flip_is_harmless_or_refused() {
 fn flip_in_the_header_is_harmless_or_refused() {
     const HEADER_BYTES: u64 = 320;
     const FLAGS_OFFSET: u64 = 9;
-    for seed in 0..seeds(48).min(16 * HEADER_BYTES) {
+    for seed in SeedRange::from_env(0, 48).take(16 * HEADER_BYTES as usize) {
         println!("seed {seed}");
         let offset = (FLAGS_OFFSET + seed / 16) % HEADER_BYTES;
         let mut directory = Directory::new();
