@@ -25,6 +25,7 @@ mod mixed_stacks;
 mod objects;
 mod order;
 mod regressions;
+mod rollouts;
 mod rpc;
 mod scenarios;
 mod seeds;
