@@ -4,6 +4,7 @@ use super::finding::{Finding, Kind};
 use super::settings::{Settings, Transport};
 use crate::output::{escaped, printable};
 use rgroups::{BindChoice, BindOrigin, Config, Diagnose, NetInterface, interfaces};
+use rgroups_core::stack::net::Listener;
 use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
@@ -229,18 +230,23 @@ pub(crate) fn ports(
         Transport::Udp => UdpSocket::bind((ip, p)).is_ok(),
         Transport::Tcp => TcpListener::bind((ip, p)).is_ok(),
     };
-    let mut first_free = None;
+    let free_monitor_port = |monitor: Listener, transport: u16| {
+        monitor.ports(transport).find(|p| TcpListener::bind((ip, *p)).is_ok())
+    };
+    // Like a member, this prefers a port that has a free FD_SOCK2 port too.
+    let mut chosen = None;
     for p in port..=port.saturating_add(range) {
-        match free(p) {
-            true => {
-                first_free = Some(p);
-                break;
-            }
-            false => taken.push(SocketAddr::new(ip, p)),
+        if !free(p) {
+            taken.push(SocketAddr::new(ip, p));
+        } else if settings.monitor_ports.is_none_or(|m| free_monitor_port(m, p).is_some()) {
+            chosen = Some(p);
+            break;
+        } else {
+            chosen.get_or_insert(p);
         }
     }
     let name = t.name().to_lowercase();
-    match first_free {
+    match chosen {
         Some(p) => findings.push(Finding::new(Kind::Ok, "ports", format!("{name} {p} is free"))),
         None => {
             let text = format!(
@@ -251,10 +257,9 @@ pub(crate) fn ports(
             findings.push(Finding::new(Kind::Fail, "ports", text).remedy(remedy));
         }
     }
-    if let (Some(monitor), Some(p)) = (settings.monitor_ports, first_free) {
+    if let (Some(monitor), Some(p)) = (settings.monitor_ports, chosen) {
         let (m, last) = (monitor.port(p, 0), monitor.port(p, monitor.port_range));
-        let free = monitor.ports(p).find(|p| TcpListener::bind((ip, *p)).is_ok());
-        findings.push(match free {
+        findings.push(match free_monitor_port(monitor, p) {
             Some(p) => Finding::new(Kind::Ok, "ports", format!("tcp {p} (FD_SOCK2) is free")),
             None => {
                 let text = format!("cannot bind FD_SOCK2: tcp ports {m} to {last} are all in use");

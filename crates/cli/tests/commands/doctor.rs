@@ -362,7 +362,7 @@ fn port_is_a_failure_only_if_it_is_taken() {
 }
 
 #[test]
-fn monitor_port_is_a_failure_only_if_its_whole_range_is_taken() {
+fn monitor_port_is_a_failure_only_if_no_transport_port_has_a_free_one() {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
     let port_of = |listener: &TcpListener| listener.local_addr().expect("bound").port();
     let mut listeners = [bind(), bind()];
@@ -371,8 +371,11 @@ fn monitor_port_is_a_failure_only_if_its_whole_range_is_taken() {
     let bind_port = format!("-DTCP.bind_port={}", port_of(&transport));
     let offset = format!("-DFD_SOCK2.offset={}", port_of(&monitor) - port_of(&transport));
     drop(transport);
-    for (range, kind) in [("-DFD_SOCK2.port_range=0", "fail"), ("-DFD_SOCK2.port_range=9", "ok")] {
-        let ended = with_default_stack(port(), &[&bind_port, &offset, range]);
+    for (transport_range, monitor_range, kind) in [(0, 0, "fail"), (0, 9, "ok"), (9, 0, "ok")] {
+        let transport_range = format!("-DTCP.port_range={transport_range}");
+        let monitor_range = format!("-DFD_SOCK2.port_range={monitor_range}");
+        let ended =
+            with_default_stack(port(), &[&bind_port, &offset, &transport_range, &monitor_range]);
         assert!(texts(&ended, kind, "ports").concat().contains("FD_SOCK2"), "{ended:?}");
     }
 }

@@ -48,6 +48,8 @@ const UDP_MULTICAST: Token = Token(2);
 const MPING: Token = Token(3);
 /// The first poll token of TCP listeners and connections.
 const FIRST_STREAM: usize = 8;
+/// Number of ephemeral ports to try in search of one whose FD_SOCK2 port is also free.
+const EPHEMERAL_TRIES: usize = 32;
 
 /// Counters of a member's sockets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -263,6 +265,15 @@ impl BindFailure {
     }
 }
 
+/// Returns the ports that a transport tries, in order. Port 0 asks for an ephemeral port.
+fn candidate_ports(first: u16, range: u16) -> impl Iterator<Item = u16> {
+    let ports: Vec<u16> = match first {
+        0 => vec![0; EPHEMERAL_TRIES],
+        _ => (first..=first.saturating_add(range)).collect(),
+    };
+    ports.into_iter()
+}
+
 /// Returns an error of the same kind as `source` whose message names the failed `operation`.
 pub(crate) fn failed_to(operation: &str, source: &io::Error) -> io::Error {
     io::Error::new(source.kind(), format!("failed to {operation}: {source}"))
@@ -288,8 +299,7 @@ impl Net {
                 (Datagrams::Udp(udp), at, plan.external, plan.local_ip)
             }
             TransportPlan::Tcp(plan) => {
-                let at = streams.listen_transport(plan)?;
-                streams.listen_layers(plan.local_ip, at.port(), listeners)?;
+                let at = streams.listen_all(plan, listeners)?;
                 (Datagrams::None, at, plan.external, plan.local_ip)
             }
             TransportPlan::Simulated(port) => {

@@ -9,7 +9,9 @@ use super::bind::LocalIp;
 use super::faults::Faults;
 use super::tcp_conn::{Conn, Layer, Phase, READ_CHUNK, Read, Unauthenticated};
 use super::throttle::Throttle;
-use super::{BindFailure, External, FIRST_STREAM, NetCounters, Protection, sockopt};
+use super::{
+    BindFailure, External, FIRST_STREAM, NetCounters, Protection, candidate_ports, sockopt,
+};
 use crate::process::{ForkGuard, Unshared};
 use bytes::{Bytes, BytesMut};
 use mio::event::Event;
@@ -240,17 +242,37 @@ impl Streams {
         }
     }
 
-    /// Binds the transport's listener to the first free port of the range.
-    pub(crate) fn listen_transport(
+    /// Binds the transport's listener and those of the `layers`, at the first port of the range for
+    /// which all of them can be bound.
+    ///
+    /// The layers' ports of neighbouring transport ports overlap. When members on one host come and
+    /// go, they can therefore hold all the layers' ports that belong to a free transport port.
+    pub(crate) fn listen_all(
         &mut self,
         plan: &ListenPlan,
+        layers: &[(ProtId, rgroups_core::stack::net::Listener)],
     ) -> Result<SocketAddr, BindFailure> {
-        let ListenPlan { recv_buf, send_buf, nodelay, .. } = *plan;
+        let ListenPlan { local_ip, recv_buf, send_buf, nodelay, .. } = *plan;
         self.options = Options { recv_buf, send_buf, nodelay };
-        let last = if plan.port == 0 { 0 } else { plan.port.saturating_add(plan.port_range) };
-        let ports = (plan.port..=last).map(|p| plan.local_ip.at(p));
-        let description = format!("tcp {}", plan.local_ip.at(plan.port));
-        self.listen(Port::Transport, ports).map_err(|e| BindFailure::new(description, e))
+        let mut candidates = candidate_ports(plan.port, plan.port_range).map(|p| local_ip.at(p));
+        let mut first_layer_failure = None;
+        loop {
+            let at = match self.listen(Port::Transport, &mut candidates) {
+                Ok(at) => at,
+                Err(error) => {
+                    let description = format!("tcp {}", local_ip.at(plan.port));
+                    let transport_failure = BindFailure::new(description, error);
+                    return Err(first_layer_failure.unwrap_or(transport_failure));
+                }
+            };
+            match self.listen_layers(local_ip, at.port(), layers) {
+                Ok(()) => return Ok(at),
+                Err(failure) => {
+                    self.truncate_listeners(0);
+                    first_layer_failure.get_or_insert(failure);
+                }
+            }
+        }
     }
 
     /// Binds the protocols' listeners at their offsets from the transport's `port`. On error, none
@@ -261,18 +283,23 @@ impl Streams {
         port: u16,
         layers: &[(ProtId, rgroups_core::stack::net::Listener)],
     ) -> Result<(), BindFailure> {
-        let (listeners, next_token) = (self.listeners.len(), self.next_token);
+        let listeners = self.listeners.len();
         for (owner, plan) in layers {
             let first = plan.port(port, 0);
             let candidates = plan.ports(port).map(|p| local_ip.at(p));
             if let Err(e) = self.listen(Port::Layer(*owner), candidates) {
-                self.listeners.truncate(listeners);
-                self.next_token = next_token;
+                self.truncate_listeners(listeners);
                 let name = owner.name().unwrap_or("custom protocol");
                 return Err(BindFailure::new(format!("tcp {} ({name})", local_ip.at(first)), e));
             }
         }
         Ok(())
+    }
+
+    /// Closes all but the first `kept` listeners, and releases their tokens. No connection may exist yet.
+    fn truncate_listeners(&mut self, kept: usize) {
+        self.listeners.truncate(kept);
+        self.next_token = FIRST_STREAM + kept;
     }
 
     fn listen(

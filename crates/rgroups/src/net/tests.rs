@@ -366,6 +366,39 @@ fn bind_skips_ports_in_use() {
     assert!(second.bound().transport.port() > port);
 }
 
+/// When the members of a host restart, a transport port can be free while other members hold all
+/// of its monitor ports.
+#[test]
+fn bind_skips_transport_ports_without_a_free_monitor_port() {
+    let occupant = std::net::TcpListener::bind(LOOPBACK.at(0)).unwrap();
+    let occupied = occupant.local_addr().unwrap().port();
+    let port = tcp().bound().transport.port();
+    let monitor = Listener::new(i32::from(occupied) - i32::from(port), 0);
+    let at = |port_range| {
+        let listen = ListenPlan {
+            local_ip: LOOPBACK,
+            port,
+            port_range,
+            recv_buf: 0,
+            send_buf: 0,
+            nodelay: true,
+            external: External::default(),
+        };
+        Net::bind(&plan(TransportPlan::Tcp(listen), Some(monitor)))
+    };
+    let failure = at(0).expect_err("the only monitor port is taken");
+    assert_eq!(failure.socket, Some(format!("tcp 127.0.0.1:{occupied} (FD_SOCK2)")));
+
+    let mut net = at(10).expect("a later pair of ports is free");
+    let to = net.bound().transport;
+    assert!(to.port() > port);
+    assert_eq!(net.bound().listeners[0].1.port(), monitor.port(to.port(), 0));
+    // The listener of the abandoned port has left no trace in the poller.
+    let mut peer = tcp();
+    peer.apply(Time::ZERO, RawOp::Connect { conn: ConnId(1), port: Port::Transport, to });
+    assert!(run(&mut peer, &mut net, |_, accepted| !accepted.is_empty()));
+}
+
 #[test]
 fn closing_the_network_releases_its_port() {
     let mut a = tcp();

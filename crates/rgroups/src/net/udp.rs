@@ -9,7 +9,9 @@ use super::bind::LocalIp;
 use super::faults::Faults;
 use super::mmsg::{MAX_SLOTS, Received, Slots};
 use super::watch::Watch;
-use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg, sockopt};
+use super::{
+    BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, candidate_ports, mmsg, sockopt,
+};
 use crate::log::log;
 use crate::process::Unshared;
 use bytes::Bytes;
@@ -35,8 +37,6 @@ const QUEUE_LIMIT: usize = 16_000_000;
 /// The queued bytes from which a turn sends without waiting for its end. They are then still in the
 /// CPU's cache, and the receivers can work while the rest is encrypted.
 const EARLY_FLUSH: usize = 256_000;
-/// Number of ephemeral ports to try in search of one whose FD_SOCK2 port is also free.
-const EPHEMERAL_TRIES: u32 = 32;
 /// Highest usable transport port. FD_SOCK2 and similar protocols need ports above it.
 const HIGHEST_PORT: u16 = u16::MAX - 200;
 
@@ -478,12 +478,8 @@ fn bind_unicast(
     accept: &mut impl FnMut(SocketAddr) -> bool,
 ) -> Result<(Socket, SocketAddr), BindFailure> {
     let description = format!("udp {}", plan.local_ip.at(plan.port));
-    let ports: Vec<u16> = match plan.port {
-        0 => vec![0; EPHEMERAL_TRIES as usize],
-        p => (p..=p.saturating_add(plan.port_range)).collect(),
-    };
     let mut last_error = io::Error::from(ErrorKind::AddrInUse);
-    for port in ports {
+    for port in candidate_ports(plan.port, plan.port_range) {
         match open_unicast(plan, port) {
             Ok((socket, at)) if at.port() <= HIGHEST_PORT && accept(at) => return Ok((socket, at)),
             Ok(_) => {}
