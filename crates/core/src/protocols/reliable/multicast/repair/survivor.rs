@@ -61,12 +61,17 @@ impl ReliableMulticast {
     }
 
     /// Handles a report. A report for the pending view counts if this member is the decider. A
-    /// report for an installed view is answered, and one for an unknown view is stored.
+    /// report for an installed view is answered, and one for an unknown view is stored. An empty
+    /// report for the installed view only shows that its sender is [catching up](super::synchrony).
     ///
     /// This function starts the decision only if all reports have arrived, even if the timeout has
     /// expired. Giving up on a member is left to the timer, because after a pause of this process
     /// the awaited report may still be in the input queue.
     fn receive_report(&mut self, src: Uuid, view: ViewId, report: Report, cx: &mut Cx<'_>) {
+        let is_installed = cx.group().view.as_ref().is_some_and(|installed| installed.id == view);
+        if is_installed && report == Report::default() {
+            return self.repair.wait_for_slow_member(src, cx.now);
+        }
         self.repair.reports.insert(src, (view, report));
         let local = cx.local();
         match &self.repair.active {

@@ -18,9 +18,14 @@
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
 //! reports that there was no agreement. A merged view is never replaced. There, the members that
 //! have reported agree among themselves and report that the agreement is incomplete.
+//!
+//! These timeouts restart whenever a decided message arrives. A member on a slow link would otherwise
+//! give up on messages that it cannot deliver later, if the view replaces their sequencer. While it
+//! catches up for a merged view, it cannot report for the next one. It then sends *empty reports*
+//! for the merged view, which restart the timeouts of the members that wait for it.
 
 use super::super::ReliableMulticast;
-use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
+use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set, messages};
 use crate::types::message::is_membership_message;
 use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
@@ -28,11 +33,18 @@ use crate::wire::envelope::repair::{DeliverySet, Report, SenderState};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
+/// How long a member waits without progress for a merged view that the next view has overtaken.
+const OVERTAKEN_TIMEOUT: Duration = PEER_TIMEOUT.saturating_mul(3);
+/// How many empty reports a member sends per timeout. All but one of them may be lost.
+const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
+
 /// The state of a synchronous view change.
 #[derive(Debug, Default)]
 pub(super) struct SynchronousChange {
     /// How long to wait for an unresponsive member.
     pub(super) timeout: Duration,
+    /// When the change began or last made progress.
+    progressed_at: Time,
     /// When this member proceeds alone.
     until: Time,
     /// When the decider proceeds without the unresponsive members. Set only for a view that cannot
@@ -40,13 +52,28 @@ pub(super) struct SynchronousChange {
     pub(super) collects_until: Option<Time>,
     /// The ranks of the survivors in the view.
     survivor_ranks: Ranges,
+    /// The first decided seqno of each survivor that was missing at the last check for progress.
+    first_missing: Vec<(Uuid, i64)>,
+    /// The earliest time for the next empty report.
+    next_empty_report: Time,
 }
 
 impl SynchronousChange {
     pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
         let positions = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
         let survivor_ranks = positions.map(|(i, _)| i as i64).collect();
-        Self { timeout, until: now + timeout * 3, survivor_ranks, ..Self::default() }
+        let until = now + timeout * 3;
+        Self { timeout, progressed_at: now, until, survivor_ranks, ..Self::default() }
+    }
+
+    fn is_overtaken(&self) -> bool {
+        self.collects_until.is_some()
+    }
+
+    fn restart_timeouts(&mut self, now: Time) {
+        let wait = if self.is_overtaken() { OVERTAKEN_TIMEOUT } else { self.timeout * 3 };
+        self.progressed_at = now;
+        self.until = self.until.max(now + wait);
     }
 }
 
@@ -93,7 +120,17 @@ impl super::Repair {
     pub(in super::super) fn expedite(&mut self, now: Time) {
         if let Some(synchrony) = self.active.as_mut().and_then(|r| r.synchrony.as_mut()) {
             synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
-            synchrony.until = synchrony.until.min(now + PEER_TIMEOUT * 3);
+            synchrony.until = synchrony.until.min(now + OVERTAKEN_TIMEOUT);
+        }
+    }
+
+    /// Handles an empty report: `member` is still receiving the decided messages of the installed view.
+    pub(super) fn wait_for_slow_member(&mut self, member: Uuid, now: Time) {
+        if let Some(active) = &mut self.active
+            && let Some(synchrony) = &mut active.synchrony
+            && active.view.contains(member)
+        {
+            synchrony.restart_timeouts(now);
         }
     }
 
@@ -196,16 +233,36 @@ impl ReliableMulticast {
     pub(super) fn has_all_survivor_messages(&self) -> bool {
         let synchronous = self.repair.active.as_ref().is_some_and(|r| r.synchrony.is_some());
         let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
-        !synchronous || decided && self.incomplete().is_empty()
+        !synchronous || decided && self.first_missing().is_empty()
     }
 
-    /// Returns the survivors from which a message is missing.
-    fn incomplete(&self) -> Vec<Uuid> {
-        let lacks = |(m, delivery_set): &&(Uuid, DeliverySet)| {
-            let window = self.senders.get(m).map(|s| &s.window);
-            window.is_some_and(|w| decision::missing_from_window(w, delivery_set).next().is_some())
+    /// Returns the survivors from which a decided message is missing, each with the first such seqno.
+    fn first_missing(&self) -> Vec<(Uuid, i64)> {
+        let first_of = |(m, delivery_set): &(Uuid, DeliverySet)| {
+            let window = &self.senders.get(m)?.window;
+            Some((*m, decision::missing_from_window(window, delivery_set).next()?))
         };
-        self.repair.decided().into_iter().flatten().filter(lacks).map(|(m, _)| *m).collect()
+        self.repair.decided().into_iter().flatten().filter_map(first_of).collect()
+    }
+
+    /// Restarts the timeouts if a missing message has arrived since the last call. If the next view is
+    /// waiting, also tells the other members that this one is catching up.
+    fn check_progress(&mut self, cx: &mut Cx<'_>) {
+        let first_missing = self.first_missing();
+        let Some(active) = &mut self.repair.active else { return };
+        let Some(synchrony) = &mut active.synchrony else { return };
+        if synchrony.first_missing.iter().any(|message| !first_missing.contains(message)) {
+            synchrony.restart_timeouts(cx.now);
+        }
+        synchrony.first_missing = first_missing;
+        let delays_next_view = synchrony.is_overtaken() && !synchrony.first_missing.is_empty();
+        if delays_next_view && cx.now >= synchrony.next_empty_report {
+            synchrony.next_empty_report = cx.now + synchrony.timeout / EMPTY_REPORTS_PER_TIMEOUT;
+            let local = cx.local();
+            for member in active.view.members.iter().filter(|m| **m != local) {
+                cx.send_down(messages::report(*member, active.view.id, &Report::default()));
+            }
+        }
     }
 
     /// Advances a synchronous change and handles its timeouts.
@@ -218,9 +275,10 @@ impl ReliableMulticast {
             })
         });
         self.request_boundaries(timed_out, cx);
+        self.check_progress(cx);
         let Some(active) = &self.repair.active else { return };
         let Some(synchrony) = &active.synchrony else { return };
-        let (timeout, waited) = (synchrony.timeout, cx.now.since(active.since));
+        let (timeout, waited) = (synchrony.timeout, cx.now.since(synchrony.progressed_at));
         if cx.now >= synchrony.until {
             return self.decide_alone(cx);
         }
@@ -231,7 +289,7 @@ impl ReliableMulticast {
         if waited >= if decides { timeout } else { timeout * 2 } {
             let decider = active.survivors.first().copied();
             let unreported = match &active.decided {
-                Some(_) => self.incomplete(),
+                Some(_) => synchrony.first_missing.iter().map(|(m, _)| *m).collect(),
                 None if decides => self.repair.unreported(local),
                 None => decider.into_iter().collect(),
             };
