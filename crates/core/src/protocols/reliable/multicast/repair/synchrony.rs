@@ -19,10 +19,10 @@
 //! reports that there was no agreement. A merged view is never replaced. There, the members that
 //! have reported agree among themselves and report that the agreement is incomplete.
 //!
-//! These timeouts restart whenever a decided message arrives. A member on a slow link would otherwise
-//! give up on messages that it cannot deliver later, if the view replaces their sequencer. While it
-//! catches up for a merged view, it cannot report for the next one. It then sends *empty reports*
-//! for the merged view, which restart the timeouts of the members that wait for it.
+//! A member does not give up on a merged view while the decided messages keep arriving, because it
+//! could not deliver them later if the view replaces their sequencer. Meanwhile it cannot report for
+//! the next view. It therefore sends *empty reports* for the merged view, which restart the timeouts
+//! of the members that wait for it.
 
 use super::super::ReliableMulticast;
 use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set, messages};
@@ -33,8 +33,9 @@ use crate::wire::envelope::repair::{DeliverySet, Report, SenderState};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
-/// How long a member waits without progress for a merged view that the next view has overtaken.
-const OVERTAKEN_TIMEOUT: Duration = PEER_TIMEOUT.saturating_mul(3);
+/// How long a member still waits for a merged view after the next view has overtaken it, or after a
+/// missing message has arrived.
+const STALL_TIMEOUT: Duration = PEER_TIMEOUT.saturating_mul(3);
 /// How many empty reports a member sends per timeout. All but one of them may be lost.
 const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
 
@@ -70,8 +71,8 @@ impl SynchronousChange {
         self.collects_until.is_some()
     }
 
-    fn restart_timeouts(&mut self, now: Time) {
-        let wait = if self.is_overtaken() { OVERTAKEN_TIMEOUT } else { self.timeout * 3 };
+    /// Restarts the timeout for suspicions, and waits at least `wait` before proceeding alone.
+    fn note_progress(&mut self, now: Time, wait: Duration) {
         self.progressed_at = now;
         self.until = self.until.max(now + wait);
     }
@@ -120,7 +121,7 @@ impl super::Repair {
     pub(in super::super) fn expedite(&mut self, now: Time) {
         if let Some(synchrony) = self.active.as_mut().and_then(|r| r.synchrony.as_mut()) {
             synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
-            synchrony.until = synchrony.until.min(now + OVERTAKEN_TIMEOUT);
+            synchrony.until = synchrony.until.min(now + STALL_TIMEOUT);
         }
     }
 
@@ -130,7 +131,8 @@ impl super::Repair {
             && let Some(synchrony) = &mut active.synchrony
             && active.view.contains(member)
         {
-            synchrony.restart_timeouts(now);
+            let wait = if synchrony.is_overtaken() { STALL_TIMEOUT } else { synchrony.timeout * 3 };
+            synchrony.note_progress(now, wait);
         }
     }
 
@@ -245,14 +247,15 @@ impl ReliableMulticast {
         self.repair.decided().into_iter().flatten().filter_map(first_of).collect()
     }
 
-    /// Restarts the timeouts if a missing message has arrived since the last call. If the next view is
-    /// waiting, also tells the other members that this one is catching up.
+    /// Prolongs the wait for a merged view if a missing message has arrived since the last call. If the
+    /// next view is waiting, also tells the other members that this one is catching up.
     fn check_progress(&mut self, cx: &mut Cx<'_>) {
         let first_missing = self.first_missing();
         let Some(active) = &mut self.repair.active else { return };
         let Some(synchrony) = &mut active.synchrony else { return };
-        if synchrony.first_missing.iter().any(|message| !first_missing.contains(message)) {
-            synchrony.restart_timeouts(cx.now);
+        let has_arrived = |message| !first_missing.contains(message);
+        if active.view.is_merge() && synchrony.first_missing.iter().any(has_arrived) {
+            synchrony.note_progress(cx.now, STALL_TIMEOUT);
         }
         synchrony.first_missing = first_missing;
         let delays_next_view = synchrony.is_overtaken() && !synchrony.first_missing.is_empty();
