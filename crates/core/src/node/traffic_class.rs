@@ -49,6 +49,10 @@ impl TrafficClass {
         if connection_id(message).is_none() {
             return match message.headers.extension_of(ProtId::UNICAST3) {
                 Some(Extension::UnicastProbe { .. }) => Self::Unicast,
+                // The receiver has asked for this multicast, and cannot deliver later ones without it.
+                _ if message.priority == Priority::Retransmission && is_rgroups(dest) => {
+                    Self::Unicast
+                }
                 _ => Self::Ordered,
             };
         }

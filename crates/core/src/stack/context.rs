@@ -123,6 +123,12 @@ impl Cx<'_> {
         self.send_down(Message { priority: crate::Priority::Urgent, ..msg.into() });
     }
 
+    /// Returns whether the transport uses connections, on which messages wait behind earlier ones.
+    #[must_use]
+    pub(crate) fn has_connections(&self) -> bool {
+        self.ask_below(|reply| Query::HasConnections(reply)) == Some(true)
+    }
+
     /// Sends a batch up, starting at the layer above this one.
     pub fn deliver_up(&mut self, batch: Batch) {
         if !batch.is_empty() {

@@ -232,7 +232,26 @@ pub enum FlushEvent {
     /// Down, from GMS: a further view change is waiting behind the frozen view (see `Freeze`). A
     /// view that results from a merge cannot be replaced by a later one, so reliable multicast
     /// shortens its wait for the agreement instead.
-    ViewOvertaken,
+    ViewOvertaken {
+        /// The members of the frozen view that are suspected, or that the further view removes.
+        lost: Vec<Uuid>,
+    },
+    /// Down, from GMS: this member has not joined yet, and will install no view before the given one.
+    /// Tail repair for that view need not wait for it.
+    NothingDelivered {
+        /// The member that waits for a report.
+        decider: Uuid,
+        /// The id of the view.
+        view: ViewId,
+    },
+    /// Up, from reliable multicast: a member is still receiving the multicasts that precede a
+    /// synchronous view.
+    CatchingUp {
+        /// The member.
+        member: Uuid,
+        /// The id of the view.
+        view: ViewId,
+    },
     /// Down, from SEQUENCER: view synchrony was violated. Some members deliver a message in the
     /// installed view, and others delivered it before that view.
     DeliveredInAnotherView,

@@ -69,6 +69,8 @@ pub enum Mark {
     RemovedMemberChallenged,
     /// A join request is challenged because another subgroup may have removed its sender.
     JoinChallengedAfterMerge,
+    /// A joiner gives up the response of a removed coordinator, and reports for tail repair.
+    JoinResponseForgone,
     /// The join timer expires before discovery has ended its search.
     JoinTimerAwaitsSearch,
     /// The member that should succeed the coordinator responds that it has not joined.
@@ -103,6 +105,8 @@ pub enum Mark {
     WindowWithGapsRestored,
     /// A synchronous view change waits for a member that joined and multicast in a skipped view.
     JoinerOfSkippedViewAwaited,
+    /// A member tells those that wait for it that it is still receiving the messages before a view.
+    CatchingUpReported,
     /// A member stops waiting for the merge boundary of another.
     MergeBoundaryTimedOut,
     /// A retransmission request that the network has duplicated is ignored.

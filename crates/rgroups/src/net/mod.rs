@@ -266,12 +266,11 @@ impl BindFailure {
 }
 
 /// Returns the ports that a transport tries, in order. Port 0 asks for an ephemeral port.
-fn candidate_ports(first: u16, range: u16) -> impl Iterator<Item = u16> {
-    let ports: Vec<u16> = match first {
+fn candidate_ports(first: u16, range: u16) -> Vec<u16> {
+    match first {
         0 => vec![0; EPHEMERAL_TRIES],
         _ => (first..=first.saturating_add(range)).collect(),
-    };
-    ports.into_iter()
+    }
 }
 
 /// Returns an error of the same kind as `source` whose message names the failed `operation`.

@@ -254,7 +254,8 @@ impl Streams {
     ) -> Result<SocketAddr, BindFailure> {
         let ListenPlan { local_ip, recv_buf, send_buf, nodelay, .. } = *plan;
         self.options = Options { recv_buf, send_buf, nodelay };
-        let mut candidates = candidate_ports(plan.port, plan.port_range).map(|p| local_ip.at(p));
+        let mut candidates =
+            candidate_ports(plan.port, plan.port_range).into_iter().map(|p| local_ip.at(p));
         let mut first_layer_failure = None;
         loop {
             let at = match self.listen(Port::Transport, &mut candidates) {

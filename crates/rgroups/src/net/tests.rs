@@ -29,17 +29,20 @@ fn udp(group: Option<SocketAddr>) -> Net {
     bind(TransportPlan::Udp(plan))
 }
 
-fn tcp() -> Net {
-    let plan = ListenPlan {
+fn tcp_on(port: u16, port_range: u16) -> TransportPlan {
+    TransportPlan::Tcp(ListenPlan {
         local_ip: LOOPBACK,
-        port: 0,
-        port_range: 0,
+        port,
+        port_range,
         recv_buf: 0,
         send_buf: 0,
         nodelay: true,
         external: External::default(),
-    };
-    bind(TransportPlan::Tcp(plan))
+    })
+}
+
+fn tcp() -> Net {
+    bind(tcp_on(0, 0))
 }
 
 fn hub(name: &str) -> Net {
@@ -348,18 +351,7 @@ fn connection_to_blocked_peer_is_muted_then_reset() {
 fn bind_skips_ports_in_use() {
     let first = tcp();
     let port = first.bound().transport.port();
-    let at = |port_range| {
-        let listen = ListenPlan {
-            local_ip: LOOPBACK,
-            port,
-            port_range,
-            recv_buf: 0,
-            send_buf: 0,
-            nodelay: true,
-            external: External::default(),
-        };
-        Net::bind(&plan(TransportPlan::Tcp(listen), None))
-    };
+    let at = |port_range| Net::bind(&plan(tcp_on(port, port_range), None));
     let e = at(0).expect_err("the port is taken");
     assert!(e.socket.as_ref().is_some_and(|s| s.contains(&port.to_string())));
     let second = at(10).expect("a free port in the range");
@@ -374,18 +366,7 @@ fn bind_skips_transport_ports_without_a_free_monitor_port() {
     let occupied = occupant.local_addr().unwrap().port();
     let port = tcp().bound().transport.port();
     let monitor = Listener::new(i32::from(occupied) - i32::from(port), 0);
-    let at = |port_range| {
-        let listen = ListenPlan {
-            local_ip: LOOPBACK,
-            port,
-            port_range,
-            recv_buf: 0,
-            send_buf: 0,
-            nodelay: true,
-            external: External::default(),
-        };
-        Net::bind(&plan(TransportPlan::Tcp(listen), Some(monitor)))
-    };
+    let at = |port_range| Net::bind(&plan(tcp_on(port, port_range), Some(monitor)));
     let failure = at(0).expect_err("the only monitor port is taken");
     assert_eq!(failure.socket, Some(format!("tcp 127.0.0.1:{occupied} (FD_SOCK2)")));
 
@@ -404,16 +385,7 @@ fn closing_the_network_releases_its_port() {
     let mut a = tcp();
     let at = a.bound().transport;
     a.close();
-    let listen = ListenPlan {
-        local_ip: LOOPBACK,
-        port: at.port(),
-        port_range: 0,
-        recv_buf: 0,
-        send_buf: 0,
-        nodelay: true,
-        external: External::default(),
-    };
-    assert!(Net::bind(&plan(TransportPlan::Tcp(listen), None)).is_ok());
+    assert!(Net::bind(&plan(tcp_on(at.port(), 0), None)).is_ok());
 }
 
 #[test]

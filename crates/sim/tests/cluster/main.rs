@@ -3,6 +3,7 @@
 mod state_common;
 
 mod acknowledgements;
+mod backlog;
 mod behaviours;
 mod coincidences;
 mod congestion;

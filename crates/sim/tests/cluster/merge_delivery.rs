@@ -15,7 +15,6 @@ use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::marks::{self, LayerMark, Mark};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
-use rgroups_test_support::SeedRange;
 use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -712,72 +711,4 @@ fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
     // Each of A's first unicasts is lost in turn, so the test need not know the seqnos of the fragments.
     let ((), reached) = marks::collect(|| (1..10).for_each(run));
     assert!(reached.contains(&Mark::Layer(LayerMark::FragmentBehindRefusedUnicasts)));
-}
-
-/// Merges `[A, B, E]` with `[C, D]` on links of `megabits` per second. Returns when A has installed the
-/// merged view, while B and E are still receiving the 4 MB that A has ordered. Also returns A's messages.
-fn merge_with_backlog(seed: u64, megabits: u64) -> (Cluster, Vec<MessageId>) {
-    const BURST: usize = 100;
-    let plan = ordered(StackPlan::udp())
-        .with("MERGE3", "min_interval", "1000")
-        .with("MERGE3", "max_interval", "3000")
-        .with("FD_ALL3", "interval", "500")
-        .with("FD_ALL3", "timeout", "2000");
-    let mut c = group(seed, plan, &["C", "D", "A", "B", "E"]);
-    c.partition(&[&["C", "D"], &["A", "B", "E"]]);
-    await_view(&mut c, &["A", "B", "E"]);
-    await_view(&mut c, &["C", "D"]);
-    c.set_links(Link::ethernet(megabits, 256_000));
-
-    let mut sent: Vec<MessageId> = (0..BURST).map(|_| send(&mut c, "A", None, 40_000)).collect();
-    c.run_for(100 * MILLISECOND);
-    c.heal();
-    let began = c.now();
-    while c.view("A").is_some_and(|view| !view.is_merge()) {
-        assert!(c.now().since(began) < 60 * SECOND, "seed {seed}: no merge");
-        sent.push(send(&mut c, "A", None, 40_000));
-        c.run_for(70 * MILLISECOND);
-    }
-    (c, sent)
-}
-
-/// A second fault shortens the wait for the merged view. If that view replaces the sequencer, a member
-/// that stopped waiting could never deliver the rest of its stream.
-#[test]
-fn backlog_of_a_replaced_sequencer_arrives_although_the_merge_is_overtaken() {
-    type Fault = fn(&mut Cluster);
-    let faults: [(&str, Fault); 3] = [
-        ("partition", |c| c.partition(&[&["C", "D"], &["A", "B", "E"]])),
-        ("crash", |c| c.crash("D")),
-        ("join", |c| c.start("F")),
-    ];
-    let mut replacements = 0;
-    for seed in SeedRange::from_env(1, 4) {
-        for (name, fault) in faults {
-            let case = format!("seed {seed}, {name}");
-            let (mut c, sent) = merge_with_backlog(seed, 3 + seed % 2);
-            let merged = c.view("A").expect("A is running");
-            assert_eq!(merged.members.len(), 5, "{case}");
-            replacements += u32::from(c.history().name_of(merged.coordinator()) != "A");
-            fault(&mut c);
-            c.run_for(60 * SECOND);
-            for member in ["B", "E"] {
-                let received = delivered(&c, member);
-                let (count, total) = (received.len(), sent.len());
-                assert!(received == sent, "{case}: {member} delivered {count} of {total}");
-            }
-        }
-    }
-    assert!(replacements > 0, "no merge has replaced the sequencer");
-}
-
-/// Members that are stuck must not keep each other, or the next view, waiting.
-#[test]
-fn wait_for_a_backlog_ends_when_its_sender_crashes() {
-    for seed in SeedRange::from_env(1, 4) {
-        let (mut c, _) = merge_with_backlog(seed, 3);
-        c.crash("A");
-        let has_next_view = c.run_until(10 * SECOND, |c| share_a_view(c, &["B", "C", "D", "E"]));
-        assert!(has_next_view, "seed {seed}");
-    }
 }

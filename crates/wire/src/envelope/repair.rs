@@ -6,11 +6,14 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// A member's report on the messages it holds from excluded members.
+///
+/// An empty report is no contribution to the decision. It says that the member is still receiving the
+/// messages that precede the view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// One summary per sender.
     pub windows: Vec<WindowSummary>,
-    /// The reporting member's own state. Present only in a synchronous change.
+    /// The reporting member's own state. Present in a synchronous change, and for a joiner without a view.
     pub own: Option<SenderState>,
 }
 

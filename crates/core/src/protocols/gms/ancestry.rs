@@ -6,6 +6,7 @@
 //!
 //! JGroups members do not report origins. The inferences that replace them are all in this file.
 
+use super::urgent::send_with_urgent_copy;
 use super::{Gms, payload};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::{Extension, Flags};
@@ -168,8 +169,8 @@ impl Gms {
             let mut first = payload::view_unicast(to, merged, Some(digest));
             first.wire.flags.remove(Flags::OOB);
             last.wire.flags.remove(Flags::OOB);
-            cx.send_down(first);
+            send_with_urgent_copy(first, cx);
         }
-        cx.send_down(last);
+        send_with_urgent_copy(last, cx);
     }
 }

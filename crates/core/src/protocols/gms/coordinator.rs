@@ -364,6 +364,15 @@ impl Gms {
         }
     }
 
+    /// Restarts the wait for the acknowledgement of `member`, which is catching up on the messages before
+    /// `view`. The next view would replace `view` there, and could not be installed any sooner.
+    pub(super) fn prolong_round(&mut self, member: Uuid, view: ViewId, now: Time) {
+        let round = self.acks.as_mut().filter(|r| r.view == view && r.missing.contains(&member));
+        if let Some(round) = round {
+            round.give_up_at = now + self.config.view_ack_collection_timeout;
+        }
+    }
+
     fn end_round_if_complete(&mut self, cx: &mut Cx<'_>) {
         if self.acks.as_ref().is_some_and(|a| a.missing.is_empty()) {
             self.end_round(cx);

@@ -5,7 +5,7 @@
 //! may be stale.
 
 use crate::stack::event::Found;
-use crate::{Cx, Query, Time, Uuid, VecMap, View};
+use crate::{Cx, Query, Time, Uuid, VecMap, View, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -32,6 +32,8 @@ pub(super) struct JoinHistory {
     requests: VecMap<Uuid, u32>,
     /// The view number in the latest challenge of each coordinator.
     pub(super) challenges: VecMap<Uuid, u64>,
+    /// The earliest view that this member may still install.
+    earliest_view: Option<ViewId>,
     /// Members that are no longer relied on: coordinators that other members reported but that have
     /// not answered repeated join requests, and joiners that failed to form the group.
     distrusted: BTreeSet<Uuid>,
@@ -122,9 +124,28 @@ impl JoinHistory {
         *times
     }
 
-    /// Returns whether a member of `view` has challenged this one in that view or a later one.
-    pub(super) fn precedes_challenge(&self, view: &View) -> bool {
-        self.challenges.iter().any(|(by, number)| view.contains(*by) && view.id.id <= *number)
+    /// Returns whether a coordinator that is not in `view` has been sent a join request.
+    pub(super) fn has_asked_outside(&self, view: &View) -> bool {
+        self.requests.keys().any(|coordinator| !view.contains(*coordinator))
+    }
+
+    /// Records the promise to install no view that precedes `view`.
+    pub(super) fn forgo_views_before(&mut self, view: ViewId) {
+        if self.earliest_view.is_none_or(|earliest| earliest.id < view.id) {
+            self.earliest_view = Some(view);
+        }
+    }
+
+    /// Returns whether this member has forgone `view`, or a member of it has challenged this one in that
+    /// view or a later one.
+    pub(super) fn is_outdated(&self, view: &View) -> bool {
+        let precedes =
+            |earliest: ViewId| view.contains(earliest.creator) && view.id.id < earliest.id;
+        self.earliest_view.is_some_and(precedes)
+            || self
+                .challenges
+                .iter()
+                .any(|(by, number)| view.contains(*by) && view.id.id <= *number)
     }
 
     /// Records that discovery found a group without a coordinator. Returns how long that has been

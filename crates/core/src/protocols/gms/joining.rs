@@ -12,16 +12,16 @@ use super::ancestry::read_origin;
 use super::compatibility::{MISMATCH_PREFIX, join_difference};
 use super::join_history::label;
 use super::member::ReceiveWindowUpdate;
-use super::payload::JoinResponse;
+use super::payload::{JoinResponse, ViewAnnouncement};
 use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
 use crate::stack::query::SearchStatus;
-use crate::types::capabilities::is_rgroups;
+use crate::types::capabilities::{is_rgroups, repairs_tails, synchronizes};
 use crate::types::extension::Extension;
 use crate::wire::{self, ProtId, SeqnoPair};
 use crate::{
-    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, Mark, MembershipEvent, Message, Purpose,
-    Query, Time, Trace, Uuid, View,
+    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, FlushEvent, Mark, MembershipEvent,
+    Message, Purpose, Query, Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -313,8 +313,8 @@ impl Gms {
             return;
         }
         match payload::read_join_response(&msg.body) {
-            // This is the response to an earlier admission, which a later view has revoked.
-            Some(JoinResponse::Accepted(view, _)) if self.join.precedes_challenge(&view) => {
+            // This is the response to an earlier admission, which a later view has revoked or superseded.
+            Some(JoinResponse::Accepted(view, _)) if self.join.is_outdated(&view) => {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
             }
             Some(JoinResponse::Accepted(mut view, digest)) if view.contains(cx.local()) => {
@@ -359,13 +359,31 @@ impl Gms {
     /// Handles a view that arrives before the first view is installed. If it comes from the
     /// coordinator being joined, this member has been admitted and the response is late or lost, so
     /// discovery and the request are repeated early.
-    pub(super) fn view_before_response(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn view_before_response(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
+        if let Some(ViewAnnouncement::Full(view, _)) = payload::read_view(&msg.body) {
+            self.forgo_lost_response(src, &view, cx);
+        }
         let asked = matches!(self.role, Role::Joining { coordinator } if coordinator == src);
         let late = cx.now + RESPONSE_GRACE;
         if asked && cx.armed(JOIN).is_some_and(|at| at > late) {
             cx.arm(JOIN, late);
         }
         cx.drop_from_peer(DropReason::Stale, Some(src));
+    }
+
+    /// Gives up the response of a coordinator that has admitted this member, if `view` removes that
+    /// coordinator. The others can then agree on its last multicasts without this member.
+    ///
+    /// With view synchrony, a member cannot start later than the view that admitted it. It is removed
+    /// instead, and joins anew.
+    fn forgo_lost_response(&mut self, src: Uuid, view: &View, cx: &mut Cx<'_>) {
+        let local = cx.local();
+        let takes_part = repairs_tails(local) && repairs_tails(src) && !synchronizes(local);
+        if takes_part && view.contains(local) && self.join.has_asked_outside(view) {
+            cx.mark(Mark::JoinResponseForgone);
+            self.join.forgo_views_before(view.id);
+            cx.raise(Dir::Down, FlushEvent::NothingDelivered { decider: src, view: view.id });
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use super::admissions::Admissions;
 use super::ancestry::{Descent, read_origin};
 use super::payload::{DeltaError, ViewAnnouncement};
 use super::unrepaired::report_unrepaired_tails;
+use super::urgent::send_with_urgent_copy;
 use super::view_recovery::ViewRecovery;
 use super::{Gms, MAX_EXCLUDED, Role, SUCCESSOR, VIEW_RECOVERY, payload};
 use crate::types::capabilities::is_rgroups;
@@ -41,7 +42,7 @@ impl Gms {
                 // An emulated JGroups member acknowledges it anyway, as `GMS.handle` does.
                 cx.send_down(payload::view_ack(src, u64::MAX));
             }
-            return self.view_before_response(src, cx);
+            return self.view_before_response(src, msg, cx);
         };
         let Some(announced) = payload::read_view(&msg.body) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
@@ -57,7 +58,7 @@ impl Gms {
             // The view was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
                 cx.mark(Mark::RetransmittedViewAcknowledged);
-                self.acknowledge_view(src, id.id, true, cx);
+                send_with_urgent_copy(self.view_ack(src, id.id, true, cx.local()), cx);
             }
             return self.send_missed_view(src, &announced, cx);
         }
@@ -214,7 +215,11 @@ impl Gms {
                 let (reunited, kept): (Vec<_>, Vec<_>) =
                     digest.iter().partition(|(m, _)| view.reunites(*m));
                 cx.raise(Dir::Down, StabilityEvent::MergeDigest(reunited.into_iter().collect()));
-                cx.raise(Dir::Down, StabilityEvent::HighestSent(kept.into_iter().collect()));
+                // On connections, the digest may have overtaken the multicasts that it covers. Their
+                // senders announce them in any case.
+                if !cx.has_connections() {
+                    cx.raise(Dir::Down, StabilityEvent::HighestSent(kept.into_iter().collect()));
+                }
             }
         }
         cx.raise(Dir::Down, MembershipEvent::View(view.clone()));
@@ -225,7 +230,7 @@ impl Gms {
         self.schedule_expiry(cx);
         if let Some(to) = ack_to {
             let may_be_takeover = previous.as_ref().is_some_and(|p| p.coordinator() != to);
-            self.acknowledge_view(to, view.id.id, may_be_takeover, cx);
+            cx.send_down(self.view_ack(to, view.id.id, may_be_takeover, cx.local()));
         }
         // After a join or a merge, some members are new to this one and may not know its physical
         // address. MERGE3's view announcement carries that address.
@@ -238,14 +243,14 @@ impl Gms {
         self.release_held_messages(cx);
     }
 
-    /// Acknowledges the installed view. A new coordinator also needs the [`Admissions`].
-    fn acknowledge_view(&self, to: Uuid, view: u64, may_be_takeover: bool, cx: &mut Cx<'_>) {
+    /// Builds the acknowledgement of the installed view. A new coordinator also needs the [`Admissions`].
+    fn view_ack(&self, to: Uuid, view: u64, may_be_takeover: bool, local: Uuid) -> Message {
         let mut ack = payload::view_ack(to, view);
         if may_be_takeover && is_rgroups(to) {
-            let sent = self.admissions.sent_before_views(cx.local());
+            let sent = self.admissions.sent_before_views(local);
             ack.headers.put_extension(Extension::SentBeforeViews(sent));
         }
-        cx.send_down(ack);
+        ack
     }
 
     fn update_role(&mut self, view: &View, cx: &mut Cx<'_>) {

@@ -160,7 +160,7 @@ impl Gms {
                 self.receive_digest_request(src, Some((id, msg)), cx)
             }
             (GmsKind::GetDigestReq, None) => self.receive_receipt_request(src, cx),
-            (GmsKind::GetDigestRsp, _) => self.receive_digest(src, msg, cx),
+            (GmsKind::GetDigestRsp, id) => self.receive_digest(src, id.as_ref(), msg, cx),
             (GmsKind::MergeReq, Some(id)) => self.receive_merge_request(src, id, msg, cx),
             (_, Some(id)) if self.merging.as_ref().is_none_or(|m| m.id != *id) => {
                 cx.drop_from_peer(DropReason::Stale, Some(src));

@@ -49,6 +49,7 @@ mod synchrony;
 #[cfg(test)]
 mod tests;
 mod unrepaired;
+mod urgent;
 mod view_recovery;
 
 use self::admissions::Admissions;
@@ -231,8 +232,6 @@ pub struct Gms {
     merge_backoff: MergeBackoff,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
-    /// The representative and the merge whose digest request this member has answered last.
-    answered_digest_request: Option<(Uuid, crate::wire::MergeId)>,
     /// Unicasts from senders that are not in the view yet.
     held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains, oldest first.
@@ -527,6 +526,9 @@ impl Protocol for Gms {
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewBlockedBy(members))) => {
                 self.suspect_blockers(members, Evidence::BlocksView, cx)
+            }
+            (Dir::Up, Event::Flush(FlushEvent::CatchingUp { member, view })) => {
+                self.prolong_round(*member, *view, cx.now)
             }
             (Dir::Up, Event::Flush(FlushEvent::ViewMissingAt(members))) => {
                 members.iter().for_each(|m| self.send_full_view(*m, None, cx));

@@ -192,12 +192,18 @@ pub(super) fn receipt_request(to: Option<Uuid>) -> Message {
     message(to, header(GmsKind::GetDigestReq), Body::Empty, Flags::NO_FC | Flags::NO_TOTAL_ORDER)
 }
 
-/// Builds the GET_DIGEST_RSP with this member's own digest entry.
-pub(super) fn digest_response(to: Uuid, me: Uuid, pair: SeqnoPair) -> Message {
+/// Builds the GET_DIGEST_RSP with this member's own digest entry, for `merge` if that is given.
+pub(super) fn digest_response(
+    to: Uuid,
+    merge: Option<&MergeId>,
+    me: Uuid,
+    pair: SeqnoPair,
+) -> Message {
     let own: Digest = [(me, pair)].into_iter().collect();
     let payload = ViewDigest::digest(own.to_wire());
     let flags = Flags::OOB | Flags::NO_FC;
-    message(Some(to), header(GmsKind::GetDigestRsp), encoded(&payload), flags)
+    let h = GmsHeader { merge_id: merge.cloned(), ..header(GmsKind::GetDigestRsp) };
+    message(Some(to), h, encoded(&payload), flags)
 }
 
 /// Returns the delta from `base` to `view`, or `None` if removing and appending members cannot

@@ -8,6 +8,7 @@
 //! (docs/internals/membership.md), and `ViewOvertaken` asks reliable multicast to shorten its wait.
 
 use super::member::ReceiveWindowUpdate;
+use super::payload::ViewAnnouncement;
 use super::synchrony::is_synchronous;
 use super::{Gms, payload};
 use crate::types::capabilities;
@@ -93,8 +94,13 @@ impl Gms {
         if announcement.is_multicast() {
             pending.announcers.insert(src);
         }
+        // The announcement of a synchronous view is repeated in full until this member reports for it.
+        let lost = match payload::read_view(&announcement.body) {
+            Some(ViewAnnouncement::Full(next, _)) => pending.view.without(&next),
+            Some(ViewAnnouncement::Delta(_)) | None => Vec::new(),
+        };
         pending.waiting.push(Batch::of(src, announcement));
-        cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
+        cx.raise(Dir::Down, FlushEvent::ViewOvertaken { lost });
     }
 
     /// Returns whether the pending view or an installed one has removed `m`.
@@ -201,7 +207,7 @@ impl Gms {
             self.end_round(cx);
         }
         if self.pending_merge().is_some_and(|v| v.contains(m)) {
-            cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
+            cx.raise(Dir::Down, FlushEvent::ViewOvertaken { lost: [m].into() });
         }
     }
 

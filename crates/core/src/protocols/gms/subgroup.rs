@@ -8,6 +8,7 @@ use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merge_probes::MergeProbes;
 use super::merging::{MergeLeader, MergeState, share_addresses};
+use super::urgent::send_with_urgent_copy;
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
@@ -83,7 +84,7 @@ impl Gms {
         if !alone {
             // This member records its own digest entry only when this multicast request loops back,
             // so that the entry includes the seqno of the request itself.
-            request_digest(None, &id, &view, cx);
+            cx.send_down(digest_request(None, &id, &view, cx.local()));
         }
         let contribution = Contribution::Collecting {
             digest: Digest::default(),
@@ -109,7 +110,8 @@ impl Gms {
         *repeat_at = None;
         for &member in missing.iter() {
             if member != cx.local() && is_rgroups(member) {
-                request_digest(Some(member), &merging.id, view, cx);
+                let request = digest_request(Some(member), &merging.id, view, cx.local());
+                send_with_urgent_copy(request, cx);
             }
         }
     }
@@ -130,20 +132,20 @@ impl Gms {
         if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if let Some((id, request)) = merge_request {
-            // A second response could be taken for that of a later request.
-            let request_id = Some((src, id.clone()));
-            if self.answered_digest_request == request_id {
-                return cx.drop_from_peer(DropReason::Duplicate, Some(src));
-            }
+        if let Some((_, request)) = merge_request {
             if !self.enter_subgroup(request) {
                 return cx.drop_from_peer(DropReason::Stale, Some(src));
             }
-            self.answered_digest_request = request_id;
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;
-        cx.send_down(payload::digest_response(src, local, own));
+        match merge_request.filter(|_| is_rgroups(src) && is_rgroups(local)) {
+            // The id keeps a further copy from being taken for the response to another request.
+            Some((id, _)) => {
+                send_with_urgent_copy(payload::digest_response(src, Some(id), local, own), cx)
+            }
+            None => cx.send_down(payload::digest_response(src, None, local, own)),
+        }
     }
 
     /// Answers a receipt request, unless RSVP reports the progress of this member to `src`.
@@ -155,12 +157,21 @@ impl Gms {
         }
     }
 
-    /// Handles GET_DIGEST_RSP. Unless a merge waits for it, it answers a receipt request.
-    pub(super) fn receive_digest(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
-        let is_awaited = matches!(self.merging.as_ref().map(|m| &m.contribution),
+    /// Handles GET_DIGEST_RSP. That of an rgroups member has the id of its `merge`. One without an id
+    /// answers a receipt request, unless a merge waits for it.
+    pub(super) fn receive_digest(
+        &mut self,
+        src: Uuid,
+        merge: Option<&MergeId>,
+        msg: &Message,
+        cx: &mut Cx<'_>,
+    ) {
+        let merging = self.merging.as_ref().filter(|m| merge.is_none_or(|id| *id == m.id));
+        let is_awaited = matches!(merging.map(|m| &m.contribution),
             Some(Contribution::Collecting { missing, .. }) if missing.contains(&src));
         match payload::read_digest_of(&msg.body, src) {
             Some(pair) if is_awaited => self.record_digest(src, pair, cx),
+            Some(_) if merge.is_some() => cx.drop_from_peer(DropReason::Duplicate, Some(src)),
             Some(_) => cx.raise(Dir::Down, AckEvent::ReceiptArrived(src)),
             None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
@@ -271,11 +282,11 @@ fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
     Some(crate::stack::mutants::merge_digest(entry, cx))
 }
 
-/// Requests the digest entry of one member of `view`, or with `None` those of all.
-fn request_digest(to: Option<Uuid>, id: &MergeId, view: &View, cx: &mut Cx<'_>) {
+/// Builds the request for the digest entry of one member of `view`, or with `None` for those of all.
+fn digest_request(to: Option<Uuid>, id: &MergeId, view: &View, local: Uuid) -> Message {
     let mut request = payload::digest_request(to, id);
-    if is_rgroups(cx.local()) {
+    if is_rgroups(local) {
         request.headers.put_extension(Extension::Subgroup(view.id.into()));
     }
-    cx.send_down(with_origin(request, view));
+    with_origin(request, view)
 }

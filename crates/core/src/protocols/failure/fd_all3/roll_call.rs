@@ -11,7 +11,7 @@
 use super::{FdAll3, Reason, START_ROLL_CALL, Watch};
 use crate::types::capabilities::probes_indirectly;
 use crate::wire::{Extension, Message};
-use crate::{Cx, DropReason, Query, Time, Uuid};
+use crate::{Cx, DropReason, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -102,9 +102,7 @@ impl FdAll3 {
 
     /// Returns an older monitor that is alive, or else the members that precede this one.
     fn delegates(&self, rank: usize, cx: &Cx<'_>) -> Vec<Uuid> {
-        if self.peers.len() < DELEGATION_THRESHOLD
-            || cx.ask_below(|reply| Query::HasConnections(reply)) != Some(true)
-        {
+        if self.peers.len() < DELEGATION_THRESHOLD || !cx.has_connections() {
             return Vec::new();
         }
         let older = cx.group().members()[..rank].iter().copied().filter(|m| probes_indirectly(*m));

@@ -423,7 +423,7 @@ impl FdSock2 {
         let members = cx.group().members();
         let is_costly = members.len() > 2 * FIRST_RECIPIENTS
             && members.iter().copied().all(crate::types::capabilities::is_rgroups)
-            && cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
+            && cx.has_connections();
         if !is_costly {
             return self.announce_to(None, cx);
         }

@@ -10,9 +10,7 @@ use super::{PROBE_FAILED_LINKS, VerifySuspect2, probe};
 use crate::stack::app::NetworkNotice;
 use crate::types::capabilities::probes_indirectly;
 use crate::wire::{Extension, Message};
-use crate::{
-    AppEvent, Cx, Dir, DropReason, GroupChange, MembershipEvent, Query, Time, Uuid, ViewChange,
-};
+use crate::{AppEvent, Cx, Dir, DropReason, GroupChange, MembershipEvent, Time, Uuid, ViewChange};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -149,7 +147,7 @@ impl VerifySuspect2 {
         if !self.failed_links.contains_key(&peer) {
             return;
         }
-        let is_tcp = cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
+        let is_tcp = cx.has_connections();
         if is_tcp && probes_indirectly(peer) {
             send_padded_probe(peer, cx);
         } else {

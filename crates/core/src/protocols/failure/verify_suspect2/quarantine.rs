@@ -10,7 +10,7 @@ use super::link_check::send_padded_probe;
 use super::{PROBE_QUARANTINED, VerifySuspect2, probe};
 use crate::types::capabilities::probes_indirectly;
 use crate::wire::{Extension, Message};
-use crate::{Cx, Dir, Flow, MembershipEvent, Query, Time, Uuid, View, ViewId};
+use crate::{Cx, Dir, Flow, MembershipEvent, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -46,7 +46,7 @@ impl Quarantine {
 impl VerifySuspect2 {
     pub(super) fn quarantine(&mut self, member: Uuid, requester: Uuid, cx: &mut Cx<'_>) {
         let earliest_end = cx.now + DURATION;
-        let is_tcp = cx.ask_below(|reply| Query::HasConnections(reply)) == Some(true);
+        let is_tcp = cx.has_connections();
         let probed_until = (is_tcp && probes_indirectly(member)).then_some(earliest_end);
         self.quarantined
             .insert(member, Quarantine { requester: Some(requester), earliest_end, probed_until });

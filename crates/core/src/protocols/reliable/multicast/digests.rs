@@ -43,7 +43,10 @@ impl ReliableMulticast {
             Event::Flush(FlushEvent::ReleaseHeldMessages) => self.release_held_multicasts(cx),
             Event::Ack(AckEvent::Confirm(None)) => self.request_leave_confirmation(cx),
             Event::Membership(MembershipEvent::MessagesAbandoned(_)) => self.has_given_up = true,
-            Event::Flush(FlushEvent::ViewOvertaken) => self.repair.expedite(cx.now),
+            Event::Flush(FlushEvent::ViewOvertaken { lost }) => self.repair.expedite(lost, cx.now),
+            Event::Flush(FlushEvent::NothingDelivered { decider, view }) => {
+                super::repair::report_nothing_delivered(*decider, *view, cx)
+            }
             Event::Membership(MembershipEvent::BecomeServer) => self.become_server(cx),
             Event::Stability(StabilityEvent::SetDigest(d)) => {
                 for (m, pair) in d.iter() {

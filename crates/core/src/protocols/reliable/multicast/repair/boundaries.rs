@@ -77,7 +77,7 @@ impl ReliableMulticast {
             return self.try_complete_change(cx);
         }
         for member in &boundaries.missing {
-            cx.send_down(boundaries.message(*member, true));
+            cx.send_urgent(boundaries.message(*member, true));
         }
     }
 
@@ -100,7 +100,7 @@ impl ReliableMulticast {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
         if is_request {
-            cx.send_down(boundaries.message(src, false));
+            cx.send_urgent(boundaries.message(src, false));
         }
         if boundaries.missing.remove(&src) {
             boundaries.known.insert(src, last);

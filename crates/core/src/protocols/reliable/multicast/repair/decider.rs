@@ -6,7 +6,7 @@
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
 use super::decision::Reporters;
-use super::{PEER_TIMEOUT, RepairPhase, VIEW_RESEND_DELAY, decision};
+use super::{RepairPhase, VIEW_RESEND_DELAY, decision};
 use crate::wire::Header;
 use crate::wire::envelope::repair::{DeliverySet, Report, WindowSummary};
 use crate::wire::header::NakAckHeader;
@@ -56,8 +56,8 @@ impl ReliableMulticast {
                 Some((w.of, decision::union_of_reports(&summaries, reporters(w.of))?))
             });
         let delivery_sets: Vec<(Uuid, DeliverySet)> = delivery_sets.collect();
-        let timeout = active.synchrony.as_ref().map_or(PEER_TIMEOUT, |s| s.timeout);
-        active.step = RepairPhase::Fetching { delivery_sets, until: cx.now + timeout, attempts: 0 };
+        active.step =
+            RepairPhase::Fetching { delivery_sets, since: cx.now, requested_at: None, failures: 0 };
         self.decide_survivor_sets(cx);
         self.fetch(cx);
     }
@@ -67,10 +67,14 @@ impl ReliableMulticast {
     pub(super) fn fetch(&mut self, cx: &mut Cx<'_>) {
         let missing = self.missing();
         let Some(active) = &mut self.repair.active else { return };
-        let RepairPhase::Fetching { delivery_sets, until, attempts } = &mut active.step else {
+        let RepairPhase::Fetching { since, requested_at, .. } = active.step else { return };
+        let has_timed_out = cx.now >= since.max(active.progress.at) + active.timeout();
+        let is_on_its_way = requested_at.is_some_and(|at| active.awaits_queued_messages(at, cx));
+        let RepairPhase::Fetching { delivery_sets, requested_at, failures, .. } = &mut active.step
+        else {
             return;
         };
-        if cx.now >= *until {
+        if has_timed_out {
             for (of, delivery_set) in
                 delivery_sets.iter_mut().filter(|(of, _)| missing.contains_key(of))
             {
@@ -79,25 +83,30 @@ impl ReliableMulticast {
                 }
             }
         }
-        if missing.is_empty() || cx.now >= *until {
+        if missing.is_empty() || has_timed_out {
             return self.decide(cx);
+        }
+        if is_on_its_way {
+            return;
+        }
+        if requested_at.replace(cx.now).is_some_and(|at| at >= active.progress.at) {
+            *failures += 1;
         }
         let reports = self.repair.reports.iter().filter(|(_, (id, _))| *id == active.view.id);
         let reports: Vec<(Uuid, &Report)> = reports.map(|(m, (_, r))| (*m, r)).collect();
         let mut wanted: VecMap<(Uuid, Uuid), Vec<i64>> = VecMap::new();
         for (of, numbers) in &missing {
             for n in numbers {
-                let retransmitter = decision::pick_retransmitter(&reports, *of, *n, *attempts);
+                let retransmitter = decision::pick_retransmitter(&reports, *of, *n, *failures);
                 if let Some(from) = retransmitter {
                     wanted.entry((from, *of)).or_default().push(*n);
                 }
             }
         }
-        *attempts += 1;
         for ((from, of), numbers) in wanted {
             for list in self.schedule.lists(numbers.iter().map(|n| (*n, *n))) {
                 let header = Header::NakAck(NakAckHeader::XmitReq(Some(of.into())));
-                cx.send_down(retransmit::request(from.into(), self.settings.id, header, list));
+                cx.send_urgent(retransmit::request(from.into(), self.settings.id, header, list));
             }
         }
     }
@@ -130,7 +139,7 @@ impl ReliableMulticast {
     }
 
     /// Returns the delivery sets that will be decided once all their messages have been fetched.
-    fn planned_sets(&self) -> &[(Uuid, DeliverySet)] {
+    pub(super) fn planned_sets(&self) -> &[(Uuid, DeliverySet)] {
         match self.repair.active.as_ref().map(|r| &r.step) {
             Some(RepairPhase::Fetching { delivery_sets, .. }) => delivery_sets,
             Some(RepairPhase::Reporting) | None => &[],

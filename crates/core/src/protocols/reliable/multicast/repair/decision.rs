@@ -67,6 +67,15 @@ pub(super) fn missing_from_window<'a>(
     lacking(window.delivered(), |n| window.has(n), delivery_set)
 }
 
+/// Returns how many messages up to the end of `delivery_set` are missing from `window`.
+pub(super) fn count_missing(window: &Window, delivery_set: &DeliverySet) -> i64 {
+    let delivered = window.delivered();
+    let span = delivery_set.upto.wrapping_sub(delivered).max(0);
+    let received = window.received().wrapping_sub(delivered).min(span);
+    let held = (1..=received).filter(|i| window.has(delivered.wrapping_add(*i))).count();
+    span - held as i64
+}
+
 fn lacking<'a>(
     delivered: i64,
     holds: impl Fn(i64) -> bool + Copy + 'a,

@@ -19,7 +19,7 @@
 //! separately about the members that both sides lost, and the decisions may differ. After a merge,
 //! members from other subgroups are not consulted.
 //!
-//! Every wait is bounded. After [`PEER_TIMEOUT`], the next survivor replaces an unresponsive
+//! Every wait is bounded. After [`PEER_TIMEOUT`] without [`progress`], the next survivor replaces an unresponsive
 //! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
 //! member installs the view with the messages it has. Such decisions are marked as not
 //! [`DeliverySet::certain`], and a member that applies one counts it and emits
@@ -32,6 +32,7 @@ mod boundaries;
 mod decider;
 mod decision;
 mod messages;
+mod progress;
 mod survivor;
 mod synchrony;
 #[cfg(test)]
@@ -51,6 +52,8 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
+use progress::Progress;
+pub(super) use survivor::report_nothing_delivered;
 use synchrony::{MulticastGate, SynchronousChange};
 
 /// Timer that repeats reports and requests while a view is pending.
@@ -130,6 +133,7 @@ struct ActiveRepair {
     synchrony: Option<SynchronousChange>,
     /// When the repair started.
     since: Time,
+    progress: Progress,
     step: RepairPhase,
     /// When GMS was last asked to resend the view to the survivors that have not reported.
     view_sent_at: Time,
@@ -151,7 +155,14 @@ enum RepairPhase {
     /// Reporting to the decider, or waiting for reports as the decider.
     Reporting,
     /// The decider is fetching the messages of `delivery_sets` that it lacks.
-    Fetching { delivery_sets: Vec<(Uuid, DeliverySet)>, until: Time, attempts: usize },
+    Fetching {
+        delivery_sets: Vec<(Uuid, DeliverySet)>,
+        since: Time,
+        /// When the messages were last requested.
+        requested_at: Option<Time>,
+        /// The number of requests that have brought no message. After each, the next holder is asked.
+        failures: usize,
+    },
 }
 
 impl ActiveRepair {
@@ -174,7 +185,7 @@ impl ActiveRepair {
 
     /// Returns the rank of the survivor that is due to decide at `now`.
     fn due_decider_rank(&self, now: Time) -> usize {
-        let passed = now.since(self.since).as_nanos() / PEER_TIMEOUT.as_nanos();
+        let passed = now.since(self.progress.at).as_nanos() / PEER_TIMEOUT.as_nanos();
         usize::try_from(passed).unwrap_or(usize::MAX)
     }
 
@@ -203,8 +214,8 @@ impl ActiveRepair {
     /// Returns when `local`, as the decider, stops waiting for reports.
     fn collects_until(&self, local: Uuid) -> Option<Time> {
         match &self.synchrony {
-            Some(synchrony) => synchrony.collects_until,
-            None => Some(self.since + PEER_TIMEOUT * (self.rank(local) as u32 + 1)),
+            Some(synchrony) => synchrony.collects_until(),
+            None => Some(self.progress.at + PEER_TIMEOUT * (self.rank(local) as u32 + 1)),
         }
     }
 }
@@ -326,8 +337,7 @@ impl ReliableMulticast {
         let (participants, foreign): (Vec<Uuid>, Vec<Uuid>) = surviving.partition(takes_part);
         let (survivors, reunited): (Vec<Uuid>, Vec<Uuid>) =
             participants.into_iter().partition(|m| !view.reunites(*m));
-        let synchrony =
-            timeout.map(|timeout| SynchronousChange::new(timeout, view, &survivors, cx.now));
+        let synchrony = timeout.map(|timeout| SynchronousChange::new(timeout, view, &survivors));
         let mut early_joiners = view.without(&current);
         early_joiners
             .retain(|m| view.skips_views && view.keeps(*m) && self.non_members.has_multicast(*m));
@@ -343,6 +353,7 @@ impl ReliableMulticast {
             has_jgroups_survivors: !foreign.is_empty(),
             synchrony,
             since: cx.now,
+            progress: Progress::new(cx.now),
             step: RepairPhase::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
@@ -373,6 +384,8 @@ impl ReliableMulticast {
 
     /// Advances the repair. Called when it starts and then every [`REPAIR_INTERVAL`].
     pub(super) fn advance_repair(&mut self, cx: &mut Cx<'_>) {
+        self.check_progress(cx.now);
+        self.report_catching_up(cx);
         let Some(active) = &self.repair.active else { return };
         let local = cx.local();
         cx.arm(REPAIR, cx.now + REPAIR_INTERVAL);

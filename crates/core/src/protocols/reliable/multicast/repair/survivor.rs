@@ -8,19 +8,31 @@ use super::super::super::retransmit::{MAX_RESENT, MAX_RESENT_BYTES, send_unless_
 use super::super::super::window::Acceptance;
 use super::super::{ReliableMulticast, receive, responder};
 use super::decision::Reporters;
-use super::{REPAIR_INTERVAL, RepairPhase, decision, messages};
+use super::{REPAIR_INTERVAL, Ranges, RepairPhase, decision, messages};
 use crate::types::capabilities;
 use crate::wire::Extension;
-use crate::wire::envelope::repair::{Commit, Report};
+use crate::wire::envelope::repair::{Commit, Report, SenderState};
 use crate::wire::header::NakAckHeader;
-use crate::{Batch, Cx, DropReason, Uuid, ViewId};
+use crate::{Batch, Cx, Dir, DropReason, FlushEvent, Uuid, ViewId};
 use alloc::vec::Vec;
+
+/// Sends the report of a joiner that has no view, and so has neither delivered nor sent anything.
+pub(in super::super) fn report_nothing_delivered(decider: Uuid, view: ViewId, cx: &mut Cx<'_>) {
+    let own = SenderState { sent: 0, survivor_ranks: Ranges::default() };
+    let report = Report { windows: Vec::new(), own: Some(own) };
+    cx.send_urgent(messages::report(decider, view, &report));
+}
 
 impl ReliableMulticast {
     /// Sends the decider a summary of this member's windows for the departed members.
     pub(super) fn send_report(&mut self, cx: &mut Cx<'_>) {
-        let active = self.repair.active.as_ref();
-        if let Some(decider) = active.and_then(|active| active.decider(cx.local(), cx.now)) {
+        let Some(active) = &self.repair.active else { return };
+        // The response to a report has the messages that it lacks.
+        let answered_at = active.reported_at.filter(|_| active.decided.is_some());
+        if answered_at.is_some_and(|at| active.awaits_queued_messages(at, cx)) {
+            return;
+        }
+        if let Some(decider) = active.decider(cx.local(), cx.now) {
             self.send_report_to(decider, cx);
         }
     }
@@ -31,7 +43,7 @@ impl ReliableMulticast {
         let report = self.add_sender_state(report);
         let Some(active) = &mut self.repair.active else { return };
         active.reported_at = Some(cx.now);
-        cx.send_down(messages::report(to, active.view.id, &report));
+        cx.send_urgent(messages::report(to, active.view.id, &report));
     }
 
     /// Handles a message of tail repair.
@@ -62,15 +74,15 @@ impl ReliableMulticast {
 
     /// Handles a report. A report for the pending view counts if this member is the decider. A
     /// report for an installed view is answered, and one for an unknown view is stored. An empty
-    /// report for the installed view only shows that its sender is [catching up](super::synchrony).
+    /// report only shows that its sender is [catching up](super::progress).
     ///
     /// This function starts the decision only if all reports have arrived, even if the timeout has
     /// expired. Giving up on a member is left to the timer, because after a pause of this process
     /// the awaited report may still be in the input queue.
     fn receive_report(&mut self, src: Uuid, view: ViewId, report: Report, cx: &mut Cx<'_>) {
-        let is_installed = cx.group().view.as_ref().is_some_and(|installed| installed.id == view);
-        if is_installed && report == Report::default() {
-            return self.repair.wait_for_slow_member(src, cx.now);
+        if report == Report::default() {
+            cx.raise(Dir::Up, FlushEvent::CatchingUp { member: src, view });
+            return self.repair.wait_for_slow_member(src, view, cx);
         }
         self.repair.reports.insert(src, (view, report));
         let local = cx.local();
@@ -139,7 +151,7 @@ impl ReliableMulticast {
         }
         self.repair.counters.pushed += messages as u64;
         if !commit.delivery_sets.is_empty() {
-            cx.send_down(messages::commit(to, view, &commit));
+            cx.send_urgent(messages::commit(to, view, &commit));
         }
     }
 
@@ -161,9 +173,9 @@ impl ReliableMulticast {
         let synchronous = active.synchrony.is_some();
         // A response may carry only some of the missing messages. The rest come in response to the
         // next report, which is sent immediately if this response made progress and the last report
-        // is not too recent.
-        let may_report_again =
-            active.reported_at.is_none_or(|at| cx.now.since(at) >= REPAIR_INTERVAL / 10);
+        // is not too recent. On a connection, the decision has overtaken the messages.
+        let may_report_again = !cx.has_connections()
+            && active.reported_at.is_none_or(|at| cx.now.since(at) >= REPAIR_INTERVAL / 10);
         let first_missing = active.first_missing;
         let is_decided = |of: Uuid| commit.delivery_sets.iter().any(|(m, _)| *m == of);
         if !self.repair.undecided().all(|(of, _)| is_decided(of)) {
@@ -216,7 +228,7 @@ impl ReliableMulticast {
         if let Some(next) = active.stalled_replies.checked_sub(1).and_then(|n| others.nth(n)) {
             let view = active.view.id;
             let report = self.repair.own_report();
-            cx.send_down(messages::report(next, view, &self.add_sender_state(report)));
+            cx.send_urgent(messages::report(next, view, &self.add_sender_state(report)));
         }
     }
 

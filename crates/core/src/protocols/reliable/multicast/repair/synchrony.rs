@@ -18,63 +18,67 @@
 //! without it replaces the pending one. If that fails, a member eventually proceeds alone and
 //! reports that there was no agreement. A merged view is never replaced. There, the members that
 //! have reported agree among themselves and report that the agreement is incomplete.
-//!
-//! A member does not give up on a merged view while the decided messages keep arriving, because it
-//! could not deliver them later if the view replaces their sequencer. Meanwhile it cannot report for
-//! the next view. It therefore sends *empty reports* for the merged view, which restart the timeouts
-//! of the members that wait for it.
 
 use super::super::ReliableMulticast;
-use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set, messages};
+use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::types::message::is_membership_message;
 use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
 use crate::wire::envelope::repair::{DeliverySet, Report, SenderState};
 use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// How long a member still waits for a merged view after the next view has overtaken it, or after a
-/// missing message has arrived.
-const STALL_TIMEOUT: Duration = PEER_TIMEOUT.saturating_mul(3);
-/// How many empty reports a member sends per timeout. All but one of them may be lost.
-const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
+/// How long a merged view still waits for a [lost](Overtaking::lost) member after the last progress.
+const LOST_MEMBER_WAIT: Duration = PEER_TIMEOUT.saturating_mul(3);
 
 /// The state of a synchronous view change.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SynchronousChange {
     /// How long to wait for an unresponsive member.
     pub(super) timeout: Duration,
-    /// When the change began or last made progress.
-    progressed_at: Time,
-    /// When this member proceeds alone.
-    until: Time,
-    /// When the decider proceeds without the unresponsive members. Set only for a view that cannot
-    /// be replaced.
-    pub(super) collects_until: Option<Time>,
+    /// Present once the next view waits behind this one, which is then a merged view.
+    overtaking: Option<Overtaking>,
     /// The ranks of the survivors in the view.
     survivor_ranks: Ranges,
-    /// The first decided seqno of each survivor that was missing at the last check for progress.
-    first_missing: Vec<(Uuid, i64)>,
-    /// The earliest time for the next empty report.
-    next_empty_report: Time,
+}
+
+/// The changes that wait behind a merged view.
+#[derive(Debug)]
+struct Overtaking {
+    /// When the first of them became known.
+    since: Time,
+    /// The members that are suspected, or that a later view removes.
+    lost: BTreeSet<Uuid>,
 }
 
 impl SynchronousChange {
-    pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
+    pub(super) fn new(timeout: Duration, view: &View, survivors: &[Uuid]) -> Self {
         let positions = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
         let survivor_ranks = positions.map(|(i, _)| i as i64).collect();
-        let until = now + timeout * 3;
-        Self { timeout, progressed_at: now, until, survivor_ranks, ..Self::default() }
+        Self { timeout, overtaking: None, survivor_ranks }
     }
 
-    fn is_overtaken(&self) -> bool {
-        self.collects_until.is_some()
+    /// Returns whether the next view waits behind this one.
+    pub(super) fn is_overtaken(&self) -> bool {
+        self.overtaking.is_some()
     }
 
-    /// Restarts the timeout for suspicions, and waits at least `wait` before proceeding alone.
-    fn note_progress(&mut self, now: Time, wait: Duration) {
-        self.progressed_at = now;
-        self.until = self.until.max(now + wait);
+    /// Returns when the decider proceeds without the unresponsive members. It does so only for a view
+    /// that cannot be replaced.
+    pub(super) fn collects_until(&self) -> Option<Time> {
+        self.overtaking.as_ref().map(|overtaking| overtaking.since + PEER_TIMEOUT)
+    }
+
+    /// Returns when `local` proceeds alone if it still waits for the `blockers`.
+    fn gives_up_at(&self, progressed_at: Time, blockers: &[Uuid], local: Uuid) -> Time {
+        let at_the_latest = progressed_at + self.timeout * 3;
+        let Some(Overtaking { since, lost }) = &self.overtaking else { return at_the_latest };
+        if lost.contains(&local) || blockers.iter().all(|m| lost.contains(m)) {
+            at_the_latest.min(progressed_at.max(*since) + LOST_MEMBER_WAIT)
+        } else {
+            at_the_latest
+        }
     }
 }
 
@@ -117,22 +121,24 @@ impl super::Repair {
         !passes
     }
 
-    /// Shortens the deadlines of the agreement, because the next view is waiting behind this one.
-    pub(in super::super) fn expedite(&mut self, now: Time) {
+    /// Shortens the agreement, because the next view is waiting behind this one. The `lost` members are
+    /// suspected, or are not in that view.
+    pub(in super::super) fn expedite(&mut self, lost: &[Uuid], now: Time) {
         if let Some(synchrony) = self.active.as_mut().and_then(|r| r.synchrony.as_mut()) {
-            synchrony.collects_until.get_or_insert(now + PEER_TIMEOUT);
-            synchrony.until = synchrony.until.min(now + STALL_TIMEOUT);
+            let first = || Overtaking { since: now, lost: BTreeSet::new() };
+            synchrony.overtaking.get_or_insert_with(first).lost.extend(lost);
         }
     }
 
-    /// Handles an empty report: `member` is still receiving the decided messages of the installed view.
-    pub(super) fn wait_for_slow_member(&mut self, member: Uuid, now: Time) {
-        if let Some(active) = &mut self.active
-            && let Some(synchrony) = &mut active.synchrony
-            && active.view.contains(member)
-        {
-            let wait = if synchrony.is_overtaken() { STALL_TIMEOUT } else { synchrony.timeout * 3 };
-            synchrony.note_progress(now, wait);
+    /// Returns the members for which `local` waits in a synchronous change.
+    fn blockers(&self, local: Uuid) -> Vec<Uuid> {
+        let Some(active) = &self.active else { return Vec::new() };
+        match &active.decided {
+            Some(_) => {
+                active.progress.awaited_senders().filter(|m| !active.decides_on(*m)).collect()
+            }
+            None if active.rank(local) == 0 => self.unreported(local),
+            None => active.survivors.first().copied().into_iter().collect(),
         }
     }
 
@@ -179,7 +185,7 @@ impl super::Repair {
     }
 
     /// Returns the delivery sets of the change in progress, once they are decided.
-    fn decided(&self) -> Option<&Vec<(Uuid, DeliverySet)>> {
+    pub(super) fn decided(&self) -> Option<&Vec<(Uuid, DeliverySet)>> {
         self.active.as_ref()?.decided.as_ref()
     }
 }
@@ -220,7 +226,13 @@ impl ReliableMulticast {
 
     /// Marks the survivors' undelivered messages as missing, so that normal retransmission recovers
     /// them.
+    ///
+    /// On connections, the decision overtakes messages that are still queued, and requests would queue
+    /// them again. Their senders' announcements reveal a loss, so this waits until the change stalls.
     pub(super) fn request_survivor_messages(&mut self, cx: &mut Cx<'_>) {
+        if self.repair.active.as_ref().is_some_and(|r| r.awaits_queued_messages(r.since, cx)) {
+            return;
+        }
         let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
         for (m, delivery_set) in delivery_sets {
             if let Some(sender) = self.senders.get_mut(&m) {
@@ -235,37 +247,13 @@ impl ReliableMulticast {
     pub(super) fn has_all_survivor_messages(&self) -> bool {
         let synchronous = self.repair.active.as_ref().is_some_and(|r| r.synchrony.is_some());
         let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
-        !synchronous || decided && self.first_missing().is_empty()
-    }
-
-    /// Returns the survivors from which a decided message is missing, each with the first such seqno.
-    fn first_missing(&self) -> Vec<(Uuid, i64)> {
-        let first_of = |(m, delivery_set): &(Uuid, DeliverySet)| {
-            let window = &self.senders.get(m)?.window;
-            Some((*m, decision::missing_from_window(window, delivery_set).next()?))
+        let is_complete = |(m, delivery_set): &(Uuid, DeliverySet)| {
+            let sender = self.senders.get(m);
+            sender.is_none_or(|s| {
+                decision::missing_from_window(&s.window, delivery_set).next().is_none()
+            })
         };
-        self.repair.decided().into_iter().flatten().filter_map(first_of).collect()
-    }
-
-    /// Prolongs the wait for a merged view if a missing message has arrived since the last call. If the
-    /// next view is waiting, also tells the other members that this one is catching up.
-    fn check_progress(&mut self, cx: &mut Cx<'_>) {
-        let first_missing = self.first_missing();
-        let Some(active) = &mut self.repair.active else { return };
-        let Some(synchrony) = &mut active.synchrony else { return };
-        let has_arrived = |message| !first_missing.contains(message);
-        if active.view.is_merge() && synchrony.first_missing.iter().any(has_arrived) {
-            synchrony.note_progress(cx.now, STALL_TIMEOUT);
-        }
-        synchrony.first_missing = first_missing;
-        let delays_next_view = synchrony.is_overtaken() && !synchrony.first_missing.is_empty();
-        if delays_next_view && cx.now >= synchrony.next_empty_report {
-            synchrony.next_empty_report = cx.now + synchrony.timeout / EMPTY_REPORTS_PER_TIMEOUT;
-            let local = cx.local();
-            for member in active.view.members.iter().filter(|m| **m != local) {
-                cx.send_down(messages::report(*member, active.view.id, &Report::default()));
-            }
-        }
+        !synchronous || decided && self.repair.decided().into_iter().flatten().all(is_complete)
     }
 
     /// Advances a synchronous change and handles its timeouts.
@@ -274,29 +262,24 @@ impl ReliableMulticast {
         let timed_out = self.repair.active.as_ref().is_some_and(|active| {
             active.synchrony.as_ref().is_some_and(|s| {
                 cx.now >= active.since + s.timeout
-                    || s.collects_until.is_some_and(|at| cx.now >= at)
+                    || s.collects_until().is_some_and(|at| cx.now >= at)
             })
         });
         self.request_boundaries(timed_out, cx);
-        self.check_progress(cx);
+        self.request_survivor_messages(cx);
+        let blockers = self.repair.blockers(local);
         let Some(active) = &self.repair.active else { return };
         let Some(synchrony) = &active.synchrony else { return };
-        let (timeout, waited) = (synchrony.timeout, cx.now.since(synchrony.progressed_at));
-        if cx.now >= synchrony.until {
+        if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local) {
             return self.decide_alone(cx);
         }
         // The decider reports unresponsive members to GMS after one timeout, and the other
         // survivors only after two. The decider goes first because it creates the view that
         // replaces this one.
         let decides = active.rank(local) == 0;
+        let (timeout, waited) = (synchrony.timeout, cx.now.since(active.progress.at));
         if waited >= if decides { timeout } else { timeout * 2 } {
-            let decider = active.survivors.first().copied();
-            let unreported = match &active.decided {
-                Some(_) => synchrony.first_missing.iter().map(|(m, _)| *m).collect(),
-                None if decides => self.repair.unreported(local),
-                None => decider.into_iter().collect(),
-            };
-            cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(unreported));
+            cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(blockers));
         }
         match active.step {
             RepairPhase::Reporting if decides => self.collect(cx),

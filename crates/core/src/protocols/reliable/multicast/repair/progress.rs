@@ -1,0 +1,117 @@
+//! Tells a slow transfer from a stalled one during [tail repair](super).
+//!
+//! The messages that precede a view can take longer to cross a slow link than any timeout of the repair.
+//! The timeouts therefore count from the last *progress*, which is the arrival of such a message. A member
+//! that still lacks some is *catching up*. It sends empty reports to the members that wait for it, which
+//! count as progress there.
+
+use super::super::ReliableMulticast;
+use super::{ActiveRepair, PEER_TIMEOUT, Repair, decision, messages};
+use crate::types::capabilities::repairs_tails;
+use crate::wire::envelope::repair::{DeliverySet, Report};
+use crate::{Cx, Duration, Mark, Time, Uuid, ViewId};
+use alloc::vec::Vec;
+
+/// How many empty reports a member sends per timeout. All but one of them may be lost.
+const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
+
+/// The progress of one repair.
+#[derive(Debug)]
+pub(super) struct Progress {
+    /// When the repair began or last made progress.
+    pub(super) at: Time,
+    /// The senders of which messages were missing at the last check, each with the number of those.
+    missing: Vec<(Uuid, i64)>,
+    /// When this member last sent empty reports, or began the repair.
+    announced_at: Time,
+}
+
+impl Progress {
+    pub(super) fn new(now: Time) -> Self {
+        Self { at: now, missing: Vec::new(), announced_at: now }
+    }
+
+    /// Returns the senders of which messages were missing at the last check.
+    pub(super) fn awaited_senders(&self) -> impl Iterator<Item = Uuid> {
+        self.missing.iter().map(|(sender, _)| *sender)
+    }
+}
+
+impl ActiveRepair {
+    /// Returns how long the repair waits for an unresponsive member.
+    pub(super) fn timeout(&self) -> Duration {
+        self.synchrony.as_ref().map_or(PEER_TIMEOUT, |synchrony| synchrony.timeout)
+    }
+
+    /// Returns whether the messages that were requested at `requested_at` may still be queued on a
+    /// connection. It would queue them again for each further request, which UDP does not.
+    pub(super) fn awaits_queued_messages(&self, requested_at: Time, cx: &Cx<'_>) -> bool {
+        cx.has_connections() && cx.now < requested_at.max(self.progress.at) + self.timeout() / 2
+    }
+}
+
+impl Repair {
+    /// Handles an empty report: `member` is catching up on the messages before `view`.
+    ///
+    /// That counts as progress only if this member has installed `view`, or needs the decision of
+    /// `member`. Two members that are stuck therefore cannot keep each other waiting.
+    pub(super) fn wait_for_slow_member(&mut self, member: Uuid, view: ViewId, cx: &Cx<'_>) {
+        let Some(active) = &mut self.active else { return };
+        let waits = if view == active.view.id {
+            active.decided.is_none() && active.rank(member) == 0
+        } else {
+            let is_installed = cx.group().view.as_ref().is_some_and(|ours| ours.id == view);
+            is_installed && active.synchrony.is_some() && active.view.contains(member)
+        };
+        if waits {
+            active.progress.at = cx.now;
+        }
+    }
+}
+
+impl ReliableMulticast {
+    /// Records whether a missing message has arrived since the last call.
+    pub(super) fn check_progress(&mut self, now: Time) {
+        let count_missing = |(sender, delivery_set): &(Uuid, DeliverySet)| {
+            let live = self.senders.get(sender).map(|s| &s.window);
+            let window = live.or(self.repair.window(*sender))?;
+            let count = decision::count_missing(window, delivery_set);
+            (count > 0).then_some((*sender, count))
+        };
+        let delivery_sets = self.repair.decided().into_iter().flatten().chain(self.planned_sets());
+        let missing: Vec<(Uuid, i64)> = delivery_sets.filter_map(count_missing).collect();
+        let Some(ActiveRepair { progress, .. }) = &mut self.repair.active else { return };
+        if progress.missing.iter().any(|before| !missing.contains(before)) {
+            progress.at = now;
+        }
+        progress.missing = missing;
+    }
+
+    /// Sends empty reports to the members that wait for this one, if it has made progress since the last ones.
+    ///
+    /// All members wait for the decider. In a synchronous change, the decider waits for the others in turn
+    /// before it creates the next view. If that view already waits behind a merged one, all members wait for
+    /// this one. It then reports even without progress, because its exclusion would lose the missing messages.
+    pub(super) fn report_catching_up(&mut self, cx: &mut Cx<'_>) {
+        let Some(active) = &mut self.repair.active else { return };
+        let is_overtaken = active.synchrony.as_ref().is_some_and(|s| s.is_overtaken());
+        let Progress { at, announced_at, .. } = active.progress;
+        let is_due = cx.now >= announced_at + active.timeout() / EMPTY_REPORTS_PER_TIMEOUT;
+        if !is_due || (at <= announced_at && !is_overtaken) {
+            return;
+        }
+        active.progress.announced_at = cx.now;
+        let local = cx.local();
+        let waiting = if is_overtaken || active.rank(local) == 0 {
+            &active.view.members[..]
+        } else if active.synchrony.is_some() {
+            &active.survivors[..1]
+        } else {
+            &[]
+        };
+        for &member in waiting.iter().filter(|m| **m != local && repairs_tails(**m)) {
+            cx.mark(Mark::CatchingUpReported);
+            cx.send_urgent(messages::report(member, active.view.id, &Report::default()));
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! View changes while multicasts are queued for a slow link.
+//!
+//! The backlog takes longer to send than any timeout of a view change. No member may mistake that for
+//! the silence of another, because an exclusion or a failed agreement would lose messages.
+
+use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::{Duration, Rng, Trace};
+use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+use rgroups_test_support::SeedRange;
+use std::collections::BTreeSet;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// The members that neither fail nor leave. A is their coordinator.
+const HEALTHY: [&str; 3] = ["A", "B", "E"];
+/// The messages of a backlog exhaust the default credit.
+const MESSAGES: usize = 100;
+const MESSAGE_BYTES: usize = 40_000;
+
+type Change = fn(&mut Cluster);
+
+/// Returns the default stacks, with and without total order. They merge soon.
+fn stacks() -> Vec<(String, StackPlan)> {
+    let mut stacks = Vec::new();
+    for (name, plan) in [("udp", StackPlan::udp()), ("tcp", StackPlan::tcp(transport_addresses(7)))]
+    {
+        let plan =
+            plan.with("MERGE3", "min_interval", "1000").with("MERGE3", "max_interval", "3000");
+        let ordered = plan.clone().insert_below("FRAG2", SequencerConfig::default());
+        stacks.push((name.to_owned(), plan));
+        stacks.push((format!("{name} order"), ordered));
+    }
+    stacks
+}
+
+fn ordered_stacks() -> impl Iterator<Item = (String, StackPlan)> {
+    stacks().into_iter().filter(|(_, plan)| plan.find("SEQUENCER").is_some())
+}
+
+fn group(seed: u64, plan: &StackPlan, names: &[&str]) -> Cluster {
+    group_with(Settings::new(seed, plan.clone()), names)
+}
+
+fn group_with(settings: Settings, names: &[&str]) -> Cluster {
+    let mut c = Cluster::new(Settings { cluster_key: true, ..settings });
+    c.form(names);
+    c.run_for(SECOND);
+    c
+}
+
+fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
+    let first = c.view(names[0]).map(|view| view.id);
+    let has_it = |name: &&str| {
+        c.view(name).is_some_and(|view| Some(view.id) == first && view.members.len() == names.len())
+    };
+    names.iter().all(has_it)
+}
+
+fn events<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
+    let incarnation = c.incarnation(name).expect("member should be running");
+    c.history().entries_of(incarnation).map(|(_, entry)| &entry.event)
+}
+
+fn delivered(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
+    let messages = events(c, name).filter_map(|event| match event {
+        EventKind::Delivered { message, .. } => Some(*message),
+        _ => None,
+    });
+    messages.collect()
+}
+
+fn reports_disagreement(c: &Cluster, name: &str) -> bool {
+    events(c, name).any(|event| {
+        matches!(
+            event,
+            EventKind::Trace(Trace::NotSynchronous { .. } | Trace::FlushIncomplete { .. })
+        )
+    })
+}
+
+/// Returns a cluster with the views `[A, B, E]` and `[C, D]`, which merge once it is healed.
+fn partitioned_group(seed: u64, plan: &StackPlan) -> Cluster {
+    let mut c = group(seed, plan, &["C", "D", "A", "B", "E"]);
+    c.partition(&[&["C", "D"], &HEALTHY]);
+    let is_split = |c: &Cluster| share_a_view(c, &HEALTHY) && share_a_view(c, &["C", "D"]);
+    assert!(c.run_until(90 * SECOND, is_split), "seed {seed}: no partition");
+    c
+}
+
+fn slow_link(megabits: u64) -> Link {
+    Link::ethernet(megabits, 64_000)
+}
+
+fn multicast(c: &mut Cluster, sender: &str) -> MessageId {
+    c.send(sender, &Outgoing::new(None, MESSAGE_BYTES)).expect("sender should be running")
+}
+
+/// Makes each sender multicast a backlog, and returns the messages.
+fn queue_backlog(c: &mut Cluster, senders: &[&str]) -> BTreeSet<MessageId> {
+    let mut sent = BTreeSet::new();
+    for sender in senders {
+        sent.extend((0..MESSAGES).map(|_| multicast(c, sender)));
+    }
+    c.run_for(100 * MILLISECOND);
+    sent
+}
+
+/// Runs until the healthy members have delivered `sent`. Fails if they do not, or if one of them suspects another.
+fn assert_all_delivered(c: &mut Cluster, sent: &BTreeSet<MessageId>, case: &str) {
+    let count_missing = |c: &Cluster, member| sent.difference(&delivered(c, member)).count();
+    for _ in 0..40 {
+        c.run_for(10 * SECOND);
+        if HEALTHY.iter().all(|member| count_missing(c, member) == 0) {
+            break;
+        }
+    }
+    for member in HEALTHY {
+        assert_eq!(count_missing(c, member), 0, "{case}: {member} lacks messages");
+        for event in events(c, member) {
+            if let EventKind::SuspectNotified(suspect) = event {
+                let suspect = c.history().name_of(*suspect);
+                assert!(!HEALTHY.contains(&&*suspect), "{case}: {member} suspected {suspect}");
+            }
+        }
+    }
+}
+
+fn assert_agreement(c: &Cluster, case: &str) {
+    for member in HEALTHY {
+        assert!(!reports_disagreement(c, member), "{case}: {member} reported a disagreement");
+    }
+}
+
+/// Draws the stack, the rate, the senders, and a sequence of changes that may begin with a merge.
+#[test]
+fn random_changes_lose_no_message_of_a_backlog() {
+    for seed in SeedRange::from_env(1, 16) {
+        let mut rng = Rng::new(seed);
+        let stacks = stacks();
+        let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
+        let megabits = rng.between(3, 12);
+        let senders = *rng.pick(&[&["A"][..], &["B"], &HEALTHY]).expect("there are senders");
+        let mut changes: [(&str, Change); 3] = [
+            ("F joins", |c| c.start("F")),
+            ("G joins", |c| c.start("G")),
+            if rng.chance(0.5) {
+                ("D leaves", |c| c.leave("D"))
+            } else {
+                ("D crashes", |c| c.crash("D"))
+            },
+        ];
+        rng.shuffle(&mut changes);
+        let merges = rng.chance(0.4);
+
+        let mut case = format!("seed {seed}, {stack}, {megabits} Mbit/s, senders {senders:?}");
+        let mut c = if merges {
+            partitioned_group(seed, plan)
+        } else {
+            group(seed, plan, &["A", "B", "D", "E"])
+        };
+        c.set_links(slow_link(megabits));
+        let sent = queue_backlog(&mut c, senders);
+        if merges {
+            case += ", merge";
+            c.heal();
+        }
+        for (name, change) in &changes[..rng.between(1, 3) as usize] {
+            c.run_for(rng.duration(Duration::ZERO, 4 * SECOND));
+            case += &format!(", {name} at {}", c.now());
+            change(&mut c);
+        }
+        assert_all_delivered(&mut c, &sent, &case);
+    }
+}
+
+#[test]
+fn single_change_behind_a_backlog_is_agreed() {
+    let changes: [(&str, Change); 3] =
+        [("join", |c| c.start("F")), ("crash", |c| c.crash("D")), ("leave", |c| c.leave("D"))];
+    for (stack, plan) in stacks() {
+        // A synchronous view change has longer timeouts.
+        let megabits = if plan.find("SEQUENCER").is_some() { 2 } else { 10 };
+        for (name, change) in changes {
+            let case = format!("{stack}, {name}");
+            let mut c = group(1, &plan, &["A", "B", "D", "E"]);
+            c.set_links(slow_link(megabits));
+            let sent = queue_backlog(&mut c, &["A", "B"]);
+            change(&mut c);
+            assert_all_delivered(&mut c, &sent, &case);
+            assert_agreement(&c, &case);
+        }
+    }
+}
+
+#[test]
+fn merge_behind_a_backlog_keeps_the_subgroup_together() {
+    for (stack, plan) in stacks() {
+        let mut c = partitioned_group(1, &plan);
+        c.set_links(slow_link(10));
+        let sent = queue_backlog(&mut c, &HEALTHY);
+        c.heal();
+        assert_all_delivered(&mut c, &sent, &stack);
+        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}");
+    }
+}
+
+/// A, the decider, fetches the tail from the others. E gets it from the decider.
+#[test]
+fn tail_that_takes_longer_than_the_timeouts_is_repaired() {
+    for (stack, plan) in stacks() {
+        for slow in ["A", "E"] {
+            let case = format!("{stack}, slow link to {slow}");
+            // D comes first, because with total order only the sequencer has a tail.
+            let link = Link::ethernet(100, 256_000);
+            let mut c = group_with(
+                Settings { link, ..Settings::new(1, plan.clone()) },
+                &["D", "A", "B", "E"],
+            );
+            for from in ["A", "B", "E"].into_iter().filter(|from| *from != slow) {
+                c.set_link(from, slow, slow_link(2));
+            }
+            c.block_link("D", slow);
+            queue_backlog(&mut c, &["D"]);
+            c.run_for(3 * SECOND);
+            c.crash("D");
+            c.run_for(10 * MILLISECOND);
+            let tail = delivered(&c, "B");
+            assert!(
+                tail.len() >= MESSAGES / 2 && delivered(&c, slow).is_empty(),
+                "{case}: no tail"
+            );
+            c.heal();
+            assert_all_delivered(&mut c, &tail, &case);
+            assert_agreement(&c, &case);
+        }
+    }
+}
+
+/// Returns when A has installed the merged view, while B and E are still receiving what A has ordered.
+/// Also returns A's messages.
+fn merge_with_backlog(seed: u64, plan: &StackPlan) -> (Cluster, BTreeSet<MessageId>) {
+    let mut c = partitioned_group(seed, plan);
+    c.set_links(slow_link(2));
+    let sent = queue_backlog(&mut c, &["A"]);
+    c.heal();
+    let has_merged = |c: &Cluster| c.view("A").is_some_and(|view| view.is_merge());
+    assert!(c.run_until(60 * SECOND, has_merged), "seed {seed}: no merge");
+    assert!(delivered(&c, "B").len() < MESSAGES / 2, "seed {seed}: no backlog");
+    (c, sent)
+}
+
+/// If a merged view replaces the sequencer, a member that stopped waiting for that view could never
+/// deliver the rest of the sequencer's stream.
+#[test]
+fn backlog_of_a_replaced_sequencer_arrives_although_the_merge_is_overtaken() {
+    let faults: [(&str, Change); 3] = [
+        ("partition", |c| c.partition(&[&["C", "D"], &HEALTHY])),
+        ("join", |c| c.start("F")),
+        ("crash, and an outage that is too short for an exclusion", |c| {
+            c.crash("D");
+            c.run_for(3 * SECOND);
+            c.block_link("A", "B");
+            c.run_for(5 * SECOND);
+            c.heal();
+        }),
+    ];
+    for (stack, plan) in ordered_stacks() {
+        let mut replacements = 0;
+        for seed in SeedRange::from_env(2, 2) {
+            for (name, fault) in faults {
+                let (mut c, sent) = merge_with_backlog(seed, &plan);
+                let merged = c.view("A").expect("A is running");
+                replacements += u32::from(c.history().name_of(merged.coordinator()) != "A");
+                fault(&mut c);
+                assert_all_delivered(&mut c, &sent, &format!("{stack}, seed {seed}, {name}"));
+            }
+        }
+        assert!(replacements > 0, "{stack}: no merge has replaced the sequencer");
+    }
+}
+
+/// Members that are stuck must not keep each other, or the next view, waiting.
+#[test]
+fn wait_for_a_backlog_ends_when_its_sender_crashes() {
+    for (stack, plan) in ordered_stacks() {
+        for seed in SeedRange::from_env(1, 3) {
+            let (mut c, _) = merge_with_backlog(seed, &plan);
+            c.crash("A");
+            let has_next_view =
+                c.run_until(12 * SECOND, |c| share_a_view(c, &["B", "C", "D", "E"]));
+            assert!(has_next_view, "{stack}, seed {seed}");
+        }
+    }
+}
