@@ -7,6 +7,7 @@
 //! compete for CPU.
 
 mod addresses;
+mod backlog;
 mod child;
 mod churn;
 mod firewalls;
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
         hosts::tests(),
         load::tests(),
         saturation::tests(),
+        backlog::tests(),
         kubernetes::tests(),
         churn::tests(),
         soak::tests(),
