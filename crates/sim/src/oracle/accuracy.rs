@@ -1,8 +1,8 @@
 //! Checks the accuracy of failure detection: a live, reachable member is not suspected, and neither
 //! is a member that has left in an orderly way.
 //!
-//! In a run without loss, delays or paused processes, no live member may ever be suspected. In
-//! other runs this holds for every member that had time to respond, because a suspicion is passed
+//! In a run without loss, delays or paused processes, no live member may ever be suspected or
+//! separated from another. In other runs, the former holds for every member that had time to respond, because a suspicion is passed
 //! on only after verification, and a response withdraws it.
 
 use super::faults::{FaultKind, FaultSpan, Faults};
@@ -49,7 +49,29 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             let text = format!("{by} suspected the live member {of} at {}", s.at);
             Violation::new(Invariant::SuspicionAccuracy, text)
         })
+        .chain(c.lossless_and_timely.then(|| separation_without_a_fault(h)).flatten())
         .collect()
+}
+
+/// Finds a view that removes or reunites a live member of the previous view. A separation excuses lost
+/// messages, and a timeout of a view change or of a merge can cause one without failure detection.
+fn separation_without_a_fault(h: &History) -> Option<Violation> {
+    for observer in h.all_incarnations() {
+        for [(_, previous), (index, next)] in h.views_of(observer).array_windows() {
+            for &member in previous.members.iter() {
+                let departure =
+                    h.incarnation_of(member).and_then(|process| h.departure_of(process));
+                let is_alive = departure.is_none_or(|at| at > *index);
+                let stays = next.contains(member) && next.from_same_view(h.id(observer), member);
+                if is_alive && !stays {
+                    let (by, of, at) = (h.name(observer), h.name_of(member), h.entries[*index].at);
+                    let text = format!("{by} was separated from the live member {of} at {at}");
+                    return Some(Violation::new(Invariant::SuspicionAccuracy, text));
+                }
+            }
+        }
+    }
+    None
 }
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
@@ -145,6 +167,14 @@ mod tests {
         let mut h = three_members_in_one_view();
         push(&mut h, A, EventKind::Trace(suspected()));
         assert_eq!(found(&h, true), [Invariant::SuspicionAccuracy]);
+    }
+
+    #[test]
+    fn removal_of_a_live_member_without_a_fault_violates_suspicion_accuracy() {
+        let mut h = three_members_in_one_view();
+        install(&mut h, A, 4, A, &[A, C]);
+        assert_eq!(found(&h, true), [Invariant::SuspicionAccuracy]);
+        assert!(found(&h, false).is_empty());
     }
 
     #[test]

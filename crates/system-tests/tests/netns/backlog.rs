@@ -38,7 +38,7 @@ fn join_and_leave_lose_no_queued_multicast() {
         group.publish_during(|group| {
             group.join_next_host();
             let Member { runtime, channel } = &group.members[3];
-            let outcome = runtime.block_on(channel.close());
+            let outcome = runtime.block_on(channel.clone().close());
             println!("{stack:?}: the close ended with {outcome:?}");
         });
     }
