@@ -197,6 +197,24 @@ fn single_change_behind_a_backlog_is_agreed() {
     }
 }
 
+/// The leave waits for the view of the join, and that for the backlog. The coordinator's notice that the
+/// leave is queued must not wait too.
+#[test]
+fn leave_that_follows_a_join_behind_a_backlog_is_confirmed() {
+    let plan =
+        StackPlan::tcp(transport_addresses(5)).insert_below("FRAG2", SequencerConfig::default());
+    let mut c = group(1, &plan, &["A", "B", "D", "E"]);
+    c.set_links(slow_link(4));
+    queue_backlog(&mut c, &["A"]);
+    c.start("F");
+    c.run_for(SECOND);
+    let leaver = c.incarnation("D").expect("D is running");
+    c.leave("D");
+    c.run_for(10 * SECOND);
+    let mut events = c.history().entries_of(leaver).map(|(_, entry)| &entry.event);
+    assert!(events.any(|event| matches!(event, EventKind::Left { confirmed: true })));
+}
+
 #[test]
 fn merge_behind_a_backlog_keeps_the_subgroup_together() {
     for (stack, plan) in stacks() {

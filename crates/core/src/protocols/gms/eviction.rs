@@ -152,7 +152,7 @@ impl Gms {
             let recipients: Vec<Uuid> =
                 cx.group().members().iter().copied().filter(is_recipient).collect();
             for to in recipients {
-                cx.send_down(notice(to, member, &eviction.reason));
+                cx.send_urgent(notice(to, member, &eviction.reason));
             }
             if acknowledged || cx.now >= eviction.exclude_at {
                 self.exclude(&[member], cx);

@@ -218,7 +218,7 @@ impl Gms {
     /// Confirms the leave of `leaver`.
     pub(super) fn send_leave_response(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         self.leave_responses.responded(leaver, cx.now + self.config.leave_timeout);
-        cx.send_down(payload::leave_response(leaver));
+        cx.send_urgent(payload::leave_response(leaver));
     }
 
     /// Handles the confirmation of this member's leave by `by`. Acknowledges it to every member
@@ -257,7 +257,7 @@ impl Gms {
             matches!(self.role, Role::Leaving(Leave { phase: LeavePhase::FinishingView, .. }));
         if capabilities::is_rgroups(leaver) && (finishing || self.is_acting_coordinator(cx.local()))
         {
-            cx.send_down(wire::Message::of_extension(leaver, Extension::LeaveQueued));
+            cx.send_urgent(wire::Message::of_extension(leaver, Extension::LeaveQueued));
         }
     }
 
@@ -333,7 +333,7 @@ impl Gms {
             LeavePhase::Responding { .. } => {
                 leave.phase = LeavePhase::Responding { retransmit_at };
                 for m in self.leave_responses.waiting(cx.now) {
-                    cx.send_down(payload::leave_response(m));
+                    cx.send_urgent(payload::leave_response(m));
                 }
                 self.arm_leave_timer(cx);
                 self.finish_if_acknowledged(cx);
@@ -381,6 +381,6 @@ impl Gms {
 /// Notifies `to` that this member needs no further response. Sends nothing to JGroups members.
 pub(super) fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
     if to != cx.local() && capabilities::is_rgroups(to) {
-        cx.send_down(wire::Message::of_extension(to, Extension::LeaveAcknowledged));
+        cx.send_urgent(wire::Message::of_extension(to, Extension::LeaveAcknowledged));
     }
 }
