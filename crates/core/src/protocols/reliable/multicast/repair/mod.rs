@@ -19,10 +19,10 @@
 //! separately about the members that both sides lost, and the decisions may differ. After a merge,
 //! members from other subgroups are not consulted.
 //!
-//! Every wait is bounded. After [`PEER_TIMEOUT`] without [`progress`], the next survivor replaces an unresponsive
-//! decider, and a decider proceeds without an unresponsive survivor. After three times that long, a
-//! member installs the view with the messages it has. Such decisions are marked as not
-//! [`DeliverySet::certain`], and a member that applies one counts it and emits
+//! Every wait is bounded. After [`PEER_TIMEOUT`] without [`progress`], the next survivor
+//! replaces an unresponsive decider, and a decider proceeds without an unresponsive survivor. After
+//! three times that long, a member installs the view with the messages it has. Such decisions are
+//! marked as not [`DeliverySet::certain`], and a member that applies one counts it and emits
 //! [`Trace::FlushIncomplete`].
 //!
 //! [`decision`] contains the rule, [`messages`] the wire format, and [`decider`] and [`survivor`]

@@ -8,7 +8,7 @@
 use super::super::ReliableMulticast;
 use super::{ActiveRepair, PEER_TIMEOUT, Repair, decision, messages};
 use crate::types::capabilities::repairs_tails;
-use crate::wire::envelope::repair::{DeliverySet, Report};
+use crate::wire::envelope::repair::Report;
 use crate::{Cx, Duration, Mark, Time, Uuid, ViewId};
 use alloc::vec::Vec;
 
@@ -20,20 +20,18 @@ const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
 pub(super) struct Progress {
     /// When the repair began or last made progress.
     pub(super) at: Time,
-    /// The senders of which messages were missing at the last check, each with the number of those.
-    missing: Vec<(Uuid, i64)>,
+    /// The senders of which messages were missing at the last check.
+    pub(super) awaited_senders: Vec<Uuid>,
+    /// The lowest number of missing messages so far, once any is known. Only a new low is progress,
+    /// so differing decisions of several deciders cannot prolong the repair without end.
+    fewest_missing: Option<i64>,
     /// When this member last sent empty reports, or began the repair.
     announced_at: Time,
 }
 
 impl Progress {
     pub(super) fn new(now: Time) -> Self {
-        Self { at: now, missing: Vec::new(), announced_at: now }
-    }
-
-    /// Returns the senders of which messages were missing at the last check.
-    pub(super) fn awaited_senders(&self) -> impl Iterator<Item = Uuid> {
-        self.missing.iter().map(|(sender, _)| *sender)
+        Self { at: now, awaited_senders: Vec::new(), fewest_missing: None, announced_at: now }
     }
 }
 
@@ -72,24 +70,32 @@ impl Repair {
 impl ReliableMulticast {
     /// Records whether a missing message has arrived since the last call.
     pub(super) fn check_progress(&mut self, now: Time) {
-        let count_missing = |(sender, delivery_set): &(Uuid, DeliverySet)| {
-            let live = self.senders.get(sender).map(|s| &s.window);
-            let window = live.or(self.repair.window(*sender))?;
-            let count = decision::count_missing(window, delivery_set);
-            (count > 0).then_some((*sender, count))
-        };
+        let (mut total, mut awaited_senders) = (0_i64, Vec::new());
         let delivery_sets = self.repair.decided().into_iter().flatten().chain(self.planned_sets());
-        let missing: Vec<(Uuid, i64)> = delivery_sets.filter_map(count_missing).collect();
-        let Some(ActiveRepair { progress, .. }) = &mut self.repair.active else { return };
-        if progress.missing.iter().any(|before| !missing.contains(before)) {
-            progress.at = now;
+        for (sender, delivery_set) in delivery_sets {
+            let live = self.senders.get(sender).map(|s| &s.window);
+            let Some(window) = live.or(self.repair.window(*sender)) else { continue };
+            let missing = decision::count_missing(window, delivery_set);
+            if missing > 0 {
+                total = total.saturating_add(missing);
+                awaited_senders.push(*sender);
+            }
         }
-        progress.missing = missing;
+        let Some(ActiveRepair { progress, .. }) = &mut self.repair.active else { return };
+        progress.awaited_senders = awaited_senders;
+        match progress.fewest_missing {
+            Some(fewest) if total < fewest => {
+                progress.fewest_missing = Some(total);
+                progress.at = now;
+            }
+            None if total > 0 => progress.fewest_missing = Some(total),
+            Some(_) | None => {}
+        }
     }
 
     /// Sends empty reports to the members that wait for this one, if it has made progress since the last ones.
     ///
-    /// All members wait for the decider. In a synchronous change, the decider waits for the others in turn
+    /// All survivors wait for the decider. In a synchronous change, the decider waits for the others in turn
     /// before it creates the next view. If that view already waits behind a merged one, all members wait for
     /// this one. It then reports even without progress, because its exclusion would lose the missing messages.
     pub(super) fn report_catching_up(&mut self, cx: &mut Cx<'_>) {
@@ -102,12 +108,11 @@ impl ReliableMulticast {
         }
         active.progress.announced_at = cx.now;
         let local = cx.local();
-        let waiting = if is_overtaken || active.rank(local) == 0 {
-            &active.view.members[..]
-        } else if active.synchrony.is_some() {
-            &active.survivors[..1]
-        } else {
-            &[]
+        let waiting = match active.survivors.first() {
+            _ if is_overtaken => &active.view.members[..],
+            Some(decider) if *decider == local => &active.survivors[..],
+            Some(decider) if active.synchrony.is_some() => core::slice::from_ref(decider),
+            Some(_) | None => &[],
         };
         for &member in waiting.iter().filter(|m| **m != local && repairs_tails(**m)) {
             cx.mark(Mark::CatchingUpReported);

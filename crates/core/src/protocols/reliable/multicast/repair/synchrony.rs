@@ -135,7 +135,8 @@ impl super::Repair {
         let Some(active) = &self.active else { return Vec::new() };
         match &active.decided {
             Some(_) => {
-                active.progress.awaited_senders().filter(|m| !active.decides_on(*m)).collect()
+                let senders = active.progress.awaited_senders.iter().copied();
+                senders.filter(|m| !active.decides_on(*m)).collect()
             }
             None if active.rank(local) == 0 => self.unreported(local),
             None => active.survivors.first().copied().into_iter().collect(),
