@@ -3,6 +3,7 @@
 
 use super::run::Run;
 use super::transition::{FlushIncompleteEvent, Transition};
+use crate::addresses;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
 use crate::marks::SimMark;
@@ -156,7 +157,7 @@ fn lacks_common_start(
     }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
 }
 
-/// Returns whether one of `members` had departed, or was paused, slow, reconnecting slowly or cut off from another one,
+/// Returns whether one of `members` had departed, or was paused, slow, connecting slowly or cut off from another one,
 /// while a view was pending from `since` to `until`.
 pub(in crate::oracle) fn was_unreachable(
     h: &History,
@@ -177,18 +178,31 @@ pub(in crate::oracle) fn was_unreachable(
         members.iter().map(|process| h.incarnations[process.0].host).collect();
     let is_between =
         |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
+    let awaits_handshake = |opened: Time| {
+        (opened + handshake_time(h, opened)).min(until) >= opened.max(since) + MIN_REPORT_WAIT
+    };
     let was_reconnecting = || {
         faults.spans().iter().any(|s| {
             s.kind == FaultKind::Reset
                 && s.of.is_some_and(|process| members.contains(&process))
-                && (s.from + handshake_time(h, s.from)).min(until)
-                    >= s.from.max(since) + MIN_REPORT_WAIT
+                && awaits_handshake(s.from)
+        })
+    };
+    let was_connecting = || {
+        let mut entries = members.iter().flat_map(|process| h.entries_of(*process));
+        entries.any(|(_, entry)| match entry.event {
+            EventKind::Trace(Trace::Link { peer, what: "connected" }) => {
+                hosts.iter().any(|host| addresses::transport(*host) == peer)
+                    && awaits_handshake(entry.at)
+            }
+            _ => false,
         })
     };
     stopped
         || members.iter().any(departed)
         || faults.link_outages(h).iter().copied().any(is_between)
         || SimMark::ViewMeetsSlowReconnection.reach_if(was_reconnecting())
+        || was_connecting()
 }
 
 /// Returns the time that the handshake of a connection takes if it is opened `at` this time.

@@ -1,13 +1,14 @@
 //! Examples of the exemptions from tail agreement, view synchrony and total order.
 
 use super::Run;
+use crate::addresses;
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
 use crate::network::Host;
 use crate::oracle::fixtures::*;
 use crate::oracle::{Invariant, order, sequencer, synchrony, tails, uniform};
 use rgroups_core::types::capabilities;
-use rgroups_core::{OpId, Trace, Uuid, View};
+use rgroups_core::{Duration, OpId, Trace, Uuid, View};
 
 fn install_at(h: &mut History, members: &[Incarnation], view: &View) {
     for &member in members {
@@ -66,6 +67,15 @@ fn alarm_before(mut h: History, next: &View) -> Run {
 pub(super) fn survivor_is_paused(excused: bool) -> Run {
     let mut h = three_members_in_one_view();
     push(&mut h, if excused { C } else { A }, EventKind::Paused(true));
+    alarm_before(h, &view(4, B, &[B, C]))
+}
+
+pub(super) fn survivors_connect_slowly(excused: bool) -> Run {
+    let mut h = three_members_in_one_view();
+    push(&mut h, B, EventKind::HandshakeTime(Duration::from_secs(2)));
+    let host = h.incarnations[if excused { C.0 } else { A.0 }].host;
+    let connected = Trace::Link { peer: addresses::transport(host), what: "connected" };
+    push(&mut h, B, EventKind::Trace(connected));
     alarm_before(h, &view(4, B, &[B, C]))
 }
 

@@ -41,6 +41,7 @@ fn examples(exemption: Exemption) -> &'static [Example] {
         Exemption::FlushIncompleteReported => &[
             agreement::different_tail_is_reported,
             agreement::survivor_is_paused,
+            agreement::survivors_connect_slowly,
             delivery::tail_after_a_state_is_reported,
         ],
         Exemption::NoTailRepair => &[agreement::reporting_member_keeps_no_copies],
