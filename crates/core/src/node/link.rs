@@ -6,6 +6,7 @@
 use super::RawOp;
 use super::frames::StreamFrame;
 use super::out::Out;
+use super::queued_retransmissions::QueuedRetransmissions;
 use crate::stack::net::ConnId;
 use crate::types::capabilities::is_rgroups;
 use crate::wire::tcp::StreamDecoder;
@@ -184,6 +185,7 @@ pub(super) struct Link {
     pub(super) in_flight: usize,
     /// Frames to retransmit on the peer's connection if the peer rejects this one.
     pub(super) resend_buffer: ResendBuffer,
+    pub(super) retransmissions: QueuedRetransmissions,
 }
 
 impl Link {
@@ -215,6 +217,7 @@ impl Link {
             implementation: Implementation::Unknown,
             in_flight: 0,
             resend_buffer: ResendBuffer::default(),
+            retransmissions: QueuedRetransmissions::default(),
         }
     }
 

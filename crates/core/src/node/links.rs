@@ -19,11 +19,12 @@ use super::non_members::{NonMember, Usage};
 use super::out::Out;
 use super::peer::{IncomingDecision, Peer, State, Unidentified};
 use super::{Port, RawEvent, RawOp, TrafficClass};
+use crate::protocols::reliable::id_of;
 use crate::stack::net::{ConnId, without_scope as key};
 use crate::stack::timers::{TimerKey, Timers};
 use crate::wire::tcp::{Handshake, StreamDecoder, StreamItem};
 use crate::wire::{Encode, IpAddress};
-use crate::{DropReason, Mark, Time, VecMap};
+use crate::{DropReason, Mark, Message, Priority, Time, VecMap};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -143,6 +144,29 @@ impl Links {
         }
     }
 
+    /// Removes the retransmissions from `messages` of which the peer's connection still has a copy queued,
+    /// and records the others.
+    pub(super) fn remove_queued_retransmissions(
+        &mut self,
+        peer: SocketAddr,
+        messages: &mut Vec<Message>,
+    ) {
+        let Some(State::Active { link, .. }) = self.peers.get_mut(&key(peer)).map(|p| &mut p.state)
+        else {
+            return;
+        };
+        let mut unwritten = link.in_flight;
+        messages.retain(|message| {
+            let id = id_of(message).filter(|_| message.priority == Priority::Retransmission);
+            let is_new =
+                id.is_none_or(|id| link.retransmissions.insert(id, unwritten + message.length()));
+            if is_new {
+                unwritten += message.length();
+            }
+            is_new
+        });
+    }
+
     /// Returns the peers with which the driver is in a TLS handshake that this member has begun.
     pub(super) fn handshakes(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.handshakes.values().copied()
@@ -254,6 +278,7 @@ impl Links {
                 }
                 if let Some(link) = self.link_mut(conn) {
                     link.in_flight = link.in_flight.saturating_sub(bytes);
+                    link.retransmissions.record_write(bytes, link.in_flight);
                 }
             }
             RawEvent::Accepted { conn, from, .. } => self.on_accepted(now, conn, from, out),

@@ -7,9 +7,8 @@ use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
 use super::{Port, RawEvent, TrafficClass};
-use crate::Stack;
-use crate::Time;
 use crate::stack::net::{NetEvent, OutFrame, Route};
+use crate::{Priority, Stack, Time};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -38,6 +37,14 @@ impl Mesh {
         is_member: IsMember<'_>,
         out: &mut Out,
     ) {
+        if let Route::Peer(to) = bundle.route
+            && bundle.messages.iter().any(|message| message.priority == Priority::Retransmission)
+        {
+            self.links.remove_queued_retransmissions(to, &mut bundle.messages);
+            if bundle.messages.is_empty() {
+                return;
+            }
+        }
         if !self.should_split(bundle) {
             return self.send(now, Packet::Frame(bundle), is_member, out);
         }

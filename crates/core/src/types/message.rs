@@ -80,7 +80,7 @@ pub enum Priority {
     #[default]
     Control,
     /// UDP sends it before queued data, or drops it if the original message is itself still queued.
-    /// TCP treats it as data.
+    /// TCP drops it if an earlier retransmission is still queued.
     Retransmission,
     /// Sent in order with the other data for the same destination.
     Data,

@@ -40,6 +40,8 @@ pub(super) struct AckRound {
     /// The delay between the last transmission of the view and the next.
     resend_after: Duration,
     give_up_at: Time,
+    /// When the round began.
+    since: Time,
 }
 
 impl Gms {
@@ -66,9 +68,11 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
         if self.latest_view().is_some_and(|v| v.contains(src)) && !self.requests.is_departing(src) {
+            self.ask_to_keep_waiting(src, cx);
             return self.resend_join_response(src, cx);
         }
-        let is_deferred = self.joins_deferred_until(cx).is_some();
+        let is_deferred =
+            self.joins_deferred_until(cx).is_some() || self.is_round_prolonged(cx.now);
         if let Some(challenge) = self.challenge_for(src, is_deferred) {
             let is_echoed = request.headers.extension_of(ProtId::GMS) == Some(&challenge);
             // The repetition of an echoed challenge tells the joiner to keep waiting.
@@ -90,6 +94,25 @@ impl Gms {
         }
         if !self.requests.join(src, extension, cx.now) {
             cx.drop_from_peer(DropReason::OverLimit, Some(src));
+        }
+    }
+
+    /// Returns whether a view change has outlasted its timeout, because members are catching up.
+    fn is_round_prolonged(&self, now: Time) -> bool {
+        let timeout = self.config.view_ack_collection_timeout;
+        self.acks.as_ref().is_some_and(|round| now > round.since + timeout)
+    }
+
+    /// Tells `joiner` that its requests have not failed, if its view has been pending for long. The challenge
+    /// names the installed view, which does not contain the joiner, so it revokes no admission.
+    fn ask_to_keep_waiting(&self, joiner: Uuid, cx: &mut Cx<'_>) {
+        if let Some(view) = self.view.as_ref().filter(|view| !view.contains(joiner))
+            && self.is_round_prolonged(cx.now)
+            && capabilities::is_rgroups(joiner)
+        {
+            let rejection = payload::join_rejection(joiner, "the view is pending");
+            let challenge = wire::Extension::JoinChallenge { view: view.id.id };
+            cx.send_down(rejection.wire.with_extension(challenge));
         }
     }
 
@@ -312,12 +335,17 @@ impl Gms {
     fn collect_acks(&mut self, view: ViewId, mut missing: BTreeSet<Uuid>, cx: &mut Cx<'_>) {
         missing.retain(|m| !self.requests.is_departing(*m));
         cx.mark_if(Mark::OverdueMemberNotAwaited, || !missing.is_disjoint(&self.overdue));
-        missing.retain(|m| !self.overdue.contains(m));
+        for member in missing.extract_if(.., |m| self.overdue.contains(m)) {
+            // The member gets no retransmission, and the multicast may wait behind queued data.
+            if cx.has_connections() && capabilities::is_rgroups(member) {
+                self.send_full_view(member, None, cx);
+            }
+        }
         let wait = self.config.view_ack_collection_timeout;
         let resend_after = wait / FIRST_RESEND_DIVISOR;
         cx.arm(ACKS, cx.now + resend_after);
         let give_up_at = cx.now + wait;
-        self.acks = Some(AckRound { view, missing, resend_after, give_up_at });
+        self.acks = Some(AckRound { view, missing, resend_after, give_up_at, since: cx.now });
         self.end_round_if_complete(cx);
     }
 

@@ -23,6 +23,8 @@ use alloc::vec::Vec;
 
 /// `merge_timeout` divided by this is the time after which the digest request is repeated by unicast.
 const REPEAT_DIVISOR: u32 = 5;
+/// The same on connections, where only the repeated request overtakes queued data.
+const REPEAT_DIVISOR_ON_CONNECTIONS: u32 = 20;
 
 /// The state of the local partition's contribution to a merge.
 #[derive(Debug)]
@@ -86,10 +88,12 @@ impl Gms {
             // so that the entry includes the seqno of the request itself.
             cx.send_down(digest_request(None, &id, &view, cx.local()));
         }
+        let divisor =
+            if cx.has_connections() { REPEAT_DIVISOR_ON_CONNECTIONS } else { REPEAT_DIVISOR };
         let contribution = Contribution::Collecting {
             digest: Digest::default(),
             missing: members,
-            repeat_at: Some(cx.now + self.config.merge_timeout / REPEAT_DIVISOR),
+            repeat_at: Some(cx.now + self.config.merge_timeout / divisor),
             until: cx.now + self.config.merge_timeout / 2,
         };
         let probes = MergeProbes::new(self.config.merge_timeout, cx.now);

@@ -199,7 +199,8 @@ impl Counters {
         let last = list.offset.wrapping_add(i64::from(list.size) - 1);
         let range = (list.offset, last);
         cx.trace(|| Trace::XmitRequested { from, of, count, range, window, delivered });
-        cx.send_down(request(from.into(), id, header, list));
+        // A request that waited behind data could arrive after its response has been sent, and cause another.
+        cx.send_urgent(request(from.into(), id, header, list));
     }
 
     /// Like [`send_unless_queued`], and counts message `seqno` of `of`. A multicast has no `to`.
