@@ -215,6 +215,40 @@ fn leave_that_follows_a_join_behind_a_backlog_is_confirmed() {
     assert!(events.any(|event| matches!(event, EventKind::Left { confirmed: true })));
 }
 
+/// The joiner starts at the coordinator's digest, so it requests the backlogs of the other senders. It
+/// repeats these requests until the messages arrive.
+#[test]
+fn joiner_is_sent_a_backlog_about_once() {
+    let plan = StackPlan::tcp(transport_addresses(5));
+    let mut c = group(1, &plan, &HEALTHY);
+    c.set_links(slow_link(4));
+    let sent = queue_backlog(&mut c, &["B", "E"]);
+    let before = c.wire_bytes();
+    c.start("F");
+    assert_all_delivered(&mut c, &sent, "tcp");
+    c.run_for(60 * SECOND);
+    assert!(delivered(&c, "F").len() > MESSAGES);
+    let needed = 3 * sent.len() * MESSAGE_BYTES;
+    let used = (c.wire_bytes() - before) as usize;
+    assert!(used < needed * 5 / 4, "{used} bytes instead of {needed}");
+}
+
+/// The coordinator needs the backlog of B before it installs the view, which takes longer than a joiner
+/// waits for a silent coordinator. The second joiner waits for the view of the first.
+#[test]
+fn joiners_wait_for_a_view_change_that_makes_progress() {
+    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
+    let mut c = group(1, &plan, &HEALTHY);
+    c.set_links(Link { bandwidth: Some(40_000), ..slow_link(1) });
+    queue_backlog(&mut c, &["B"]);
+    let began = c.now();
+    c.start("F");
+    c.run_for(SECOND);
+    c.start("G");
+    assert!(c.run_until(300 * SECOND, |c| share_a_view(c, &["A", "B", "E", "F", "G"])));
+    assert!(c.now().since(began) > 40 * SECOND);
+}
+
 #[test]
 fn merge_behind_a_backlog_keeps_the_subgroup_together() {
     for (stack, plan) in stacks() {

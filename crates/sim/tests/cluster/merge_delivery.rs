@@ -11,7 +11,7 @@ use rgroups_core::types::send;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
 use rgroups_sim::cluster::{Consumption, StatePolicy};
 use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::history::{EventKind, MessageId, TopicEvent};
 use rgroups_sim::marks::{self, LayerMark, Mark};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -711,4 +711,30 @@ fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
     // Each of A's first unicasts is lost in turn, so the test need not know the seqnos of the fragments.
     let ((), reached) = marks::collect(|| (1..10).for_each(run));
     assert!(reached.contains(&Mark::Layer(LayerMark::FragmentBehindRefusedUnicasts)));
+}
+
+/// Both ends name their session after their first common view, which is not the same one here.
+#[test]
+fn member_that_skips_the_view_of_a_joiner_receives_its_direct_topics() {
+    let mut c = group(1, with_view_synchrony(StackPlan::udp()).with_routes(), &ALL);
+    c.subscribe("C", 1);
+    c.run_for(SECOND);
+    drop_messages(&mut c, "A", "C", "NAKACK2", "RepairCommit");
+    c.start("J");
+    await_members(&mut c, "J", 4);
+    c.publish("J", 1, 100, 5);
+    c.run_for(3 * SECOND);
+    c.start("K");
+    await_members(&mut c, "K", 5);
+    assert_eq!(c.view("C").map(|view| view.members.len()), Some(3));
+    c.clear_rules();
+    c.run_for(10 * SECOND);
+
+    let count = |is_counted: fn(&TopicEvent) -> bool| {
+        entries(&c, "C")
+            .filter(|e| matches!(e, EventKind::Topic(event) if is_counted(event)))
+            .count()
+    };
+    assert_eq!(count(|event| matches!(event, TopicEvent::Delivered { .. })), 5);
+    assert_eq!(count(|event| matches!(event, TopicEvent::Gap { .. })), 0);
 }

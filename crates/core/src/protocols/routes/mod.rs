@@ -294,6 +294,12 @@ impl Routes {
             let change = view.peer(peer);
             let is_reunited = change == PeerChange::Reunited;
             let next = match self.sessions.get(&peer).map(|session| session.id) {
+                // A joiner may have begun its session in a view that this member has skipped. A higher id
+                // would end that session, and lose its messages. A lower one is replaced by it.
+                None if change == PeerChange::Joined && view.skips_views => {
+                    let first_skipped = view.previous.as_ref().map_or(id.view, |v| v.id.id + 1);
+                    SessionId { view: first_skipped, resets: 0 }
+                }
                 None => id,
                 Some(_) if change == PeerChange::Continuing || peer == cx.local() => continue,
                 Some(current) if current < id => id,
