@@ -5,8 +5,9 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::{Duration, Rng, Trace};
+use rgroups_core::{DropReason, Duration, Rng, Trace};
 use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -223,14 +224,15 @@ fn joiner_is_sent_a_backlog_about_once() {
     let mut c = group(1, &plan, &HEALTHY);
     c.set_links(slow_link(4));
     let sent = queue_backlog(&mut c, &["B", "E"]);
-    let before = c.wire_bytes();
     c.start("F");
     assert_all_delivered(&mut c, &sent, "tcp");
     c.run_for(60 * SECOND);
     assert!(delivered(&c, "F").len() > MESSAGES);
-    let needed = 3 * sent.len() * MESSAGE_BYTES;
-    let used = (c.wire_bytes() - before) as usize;
-    assert!(used < needed * 5 / 4, "{used} bytes instead of {needed}");
+    let is_duplicate = |event: &&EventKind| {
+        matches!(event, EventKind::Trace(Trace::Dropped { why: DropReason::Duplicate, .. }))
+    };
+    let duplicates = events(&c, "F").filter(is_duplicate).count();
+    assert!(duplicates < MESSAGES / 2, "{duplicates} duplicates");
 }
 
 /// The coordinator needs the backlog of B before it installs the view, which takes longer than a joiner
@@ -348,4 +350,36 @@ fn wait_for_a_backlog_ends_when_its_sender_crashes() {
             assert!(has_next_view, "{stack}, seed {seed}");
         }
     }
+}
+
+/// A network queue can delay even urgent messages for longer than a merge waits for a member.
+#[test]
+fn merge_keeps_a_live_member_whose_response_is_late() {
+    let (_, plan) = &stacks()[0];
+    for (slow, seed) in [("B", 1), ("D", 2), ("B", 3), ("D", 4)] {
+        let mut c = partitioned_group(seed, plan);
+        let pattern = Pattern { from: c.host(slow), ..Pattern::of_kind("GMS", "GET_DIGEST_RSP") };
+        c.add_rule(Rule::new(pattern, Action::Delay(4 * SECOND), None));
+        c.heal();
+        let has_merged = |c: &Cluster| c.view("A").is_some_and(|view| view.is_merge());
+        assert!(c.run_until(60 * SECOND, has_merged), "seed {seed}: no merge");
+        c.run_for(SECOND);
+        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}: {:?}", c.view("A"));
+    }
+}
+
+/// E receives the unicasts of the joiner long before it installs their view.
+#[test]
+fn unicasts_of_a_joiner_outlast_a_long_view_change() {
+    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
+    let mut c = group(1, &plan, &HEALTHY);
+    c.set_link("A", "E", Link { bandwidth: Some(25_000), ..Link::lan() });
+    queue_backlog(&mut c, &["A"]);
+    c.start("F");
+    assert!(c.run_until(10 * SECOND, |c| c.view("F").is_some()));
+    let unicast = c.send("F", &Outgoing::new(Some("E"), 100)).expect("F is running");
+    c.run_for(65 * SECOND);
+    assert_eq!(c.view("E").map(|view| view.members.len()), Some(3));
+    c.run_for(60 * SECOND);
+    assert!(delivered(&c, "E").contains(&unicast));
 }

@@ -117,8 +117,14 @@ impl NonMemberUnicasts {
         queue.batches.iter().map(Batch::len).sum()
     }
 
-    /// Drops the messages of senders whose timeout has expired and returns their number.
-    pub(super) fn expire(&mut self, now: Time) -> usize {
+    /// Drops the messages of senders whose timeout has expired and returns their number. The timeout
+    /// restarts for the members of the `pending` view, which may wait for a slow link.
+    pub(super) fn expire(&mut self, pending: Option<&View>, now: Time) -> usize {
+        for (sender, queue) in &mut self.senders {
+            if pending.is_some_and(|view| view.contains(*sender)) {
+                queue.since = now;
+            }
+        }
         let expired = self.senders.iter().filter(|(_, q)| now.since(q.since) >= HOLD_TIMEOUT);
         let expired: Vec<Uuid> = expired.map(|(sender, _)| *sender).collect();
         expired.into_iter().map(|sender| self.forget(sender)).sum()

@@ -4,6 +4,7 @@
 use super::admissions::Admissions;
 use super::ancestry::{Descent, read_origin};
 use super::payload::{DeltaError, ViewAnnouncement};
+use super::slow_responders::SlowResponders;
 use super::unrepaired::report_unrepaired_tails;
 use super::urgent::send_with_urgent_copy;
 use super::view_recovery::ViewRecovery;
@@ -201,6 +202,7 @@ impl Gms {
         // A merge has just heard from all its members.
         self.overdue.retain(|m| view.contains(*m) && !view.is_merge());
         self.merge_backoff.on_view(view);
+        self.slow_responders = SlowResponders::default();
         self.view_retransmitted = false;
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));

@@ -160,11 +160,14 @@ impl Gms {
                 self.receive_digest_request(src, Some((id, msg)), cx)
             }
             (GmsKind::GetDigestReq, None) => self.receive_receipt_request(src, cx),
-            (GmsKind::GetDigestRsp, id) => self.receive_digest(src, id.as_ref(), msg, cx),
+            (GmsKind::GetDigestRsp, id) if !h.merge_rejected => {
+                self.receive_digest(src, id.as_ref(), msg, cx)
+            }
             (GmsKind::MergeReq, Some(id)) => self.receive_merge_request(src, id, msg, cx),
             (_, Some(id)) if self.merging.as_ref().is_none_or(|m| m.id != *id) => {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
             }
+            (GmsKind::GetDigestRsp, Some(_)) => self.receive_digest_refusal(src, cx),
             (GmsKind::MergeRsp, Some(_)) => {
                 self.receive_merge_response(src, h.merge_rejected, msg, cx)
             }
@@ -277,7 +280,7 @@ impl Gms {
         let now = cx.now;
         let due = |at: Option<Time>| at.is_some_and(|at| at <= now);
         if due(merging.contribution.until()) {
-            self.contribution_complete(cx);
+            self.contribution_timed_out(cx);
         } else if due(merging.contribution.repeat_at()) {
             self.repeat_digest_request(cx);
         }

@@ -16,12 +16,14 @@
 //! - [`successor_check`]: passing over a successor that has no view.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
-//! - [`merging`], [`merge_plan`], [`merge_probes`], [`subgroup`]: merging partitions.
+//! - [`merging`], [`merge_plan`], [`merge_probes`], [`subgroup`], [`slow_responders`]: merging
+//!   partitions.
 //! - [`pending`]: views that wait for tail repair.
 //! - [`synchrony`]: view synchrony.
 //! - [`unrepaired`]: reporting view changes that tail repair does not cover.
 //! - [`batches`], [`holding`]: incoming batches, and unicasts that arrive before their sender's
 //!   view.
+//! - [`urgent`]: messages that overtake queued data.
 //! - [`payload`]: message encoding.
 
 mod admissions;
@@ -42,6 +44,7 @@ mod merging;
 mod payload;
 mod pending;
 mod requests;
+mod slow_responders;
 mod subgroup;
 mod succession;
 mod successor_check;
@@ -67,6 +70,7 @@ use self::merge_probes::MergeBackoff;
 use self::merging::MergeState;
 use self::pending::PendingView;
 use self::requests::Requests;
+use self::slow_responders::SlowResponders;
 pub(crate) use self::synchrony::is_synchronous;
 use self::view_recovery::ViewRecovery;
 use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
@@ -230,6 +234,7 @@ pub struct Gms {
     merging: Option<MergeState>,
     merge_counter: i32,
     merge_backoff: MergeBackoff,
+    slow_responders: SlowResponders,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
     /// Unicasts from senders that are not in the view yet.
@@ -555,7 +560,8 @@ impl Protocol for Gms {
             EVICT => self.advance_evictions(cx),
             SUCCESSOR => self.check_successor(cx),
             HELD => {
-                self.counters.held_dropped += self.held.expire(cx.now) as u64;
+                let pending = self.pending.as_ref().map(|pending| pending.view());
+                self.counters.held_dropped += self.held.expire(pending, cx.now) as u64;
                 self.schedule_expiry(cx);
             }
             // BUNDLE only triggers a turn, after which `end_turn` processes the requests.

@@ -206,6 +206,12 @@ pub(super) fn digest_response(
     message(Some(to), h, encoded(&payload), flags)
 }
 
+/// Builds the GET_DIGEST_RSP that declines merge `id`. It is unreliable, because `to` may not be a member.
+pub(super) fn digest_refusal(to: Uuid, id: &MergeId) -> Message {
+    let h = GmsHeader { merge_rejected: true, ..of_merge(GmsKind::GetDigestRsp, id) };
+    message(Some(to), h, Body::Empty, Flags::OOB | Flags::NO_RELIABILITY)
+}
+
 /// Returns the delta from `base` to `view`, or `None` if removing and appending members cannot
 /// express the change (a merged view, or reordered members).
 fn delta(base: &View, view: &View) -> Option<DeltaView> {

@@ -36,6 +36,8 @@ pub(super) enum Contribution {
         /// When the request is repeated, unless it has been.
         repeat_at: Option<Time>,
         until: Time,
+        /// When the request was sent, in [running time](Cx::running_time).
+        began: Time,
     },
     /// Submitted to the leader; waiting for the merged view.
     Submitted,
@@ -95,6 +97,7 @@ impl Gms {
             missing: members,
             repeat_at: Some(cx.now + self.config.merge_timeout / divisor),
             until: cx.now + self.config.merge_timeout / 2,
+            began: cx.running_time(),
         };
         let probes = MergeProbes::new(self.config.merge_timeout, cx.now);
         self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at, probes });
@@ -133,19 +136,23 @@ impl Gms {
         if src == local {
             return self.record_digest(local, own, cx);
         }
-        if !self.is_member(src) || matches!(self.role, Role::Leaving(_)) {
+        // The id keeps a further copy from being taken for the response to another request.
+        let id = merge_request.map(|(id, _)| id).filter(|_| is_rgroups(src) && is_rgroups(local));
+        let takes_part = self.is_member(src)
+            && !matches!(self.role, Role::Leaving(_))
+            && merge_request.is_none_or(|(_, request)| self.enter_subgroup(request));
+        if !takes_part {
+            if let Some(id) = id {
+                cx.send_urgent(payload::digest_refusal(src, id));
+            }
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if let Some((_, request)) = merge_request {
-            if !self.enter_subgroup(request) {
-                return cx.drop_from_peer(DropReason::Stale, Some(src));
-            }
+        if merge_request.is_some() {
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;
-        match merge_request.filter(|_| is_rgroups(src) && is_rgroups(local)) {
-            // The id keeps a further copy from being taken for the response to another request.
-            Some((id, _)) => {
+        match id {
+            Some(id) => {
                 send_with_urgent_copy(payload::digest_response(src, Some(id), local, own), cx)
             }
             None => cx.send_down(payload::digest_response(src, None, local, own)),
@@ -173,12 +180,51 @@ impl Gms {
         let merging = self.merging.as_ref().filter(|m| merge.is_none_or(|id| *id == m.id));
         let is_awaited = matches!(merging.map(|m| &m.contribution),
             Some(Contribution::Collecting { missing, .. }) if missing.contains(&src));
-        match payload::read_digest_of(&msg.body, src) {
-            Some(pair) if is_awaited => self.record_digest(src, pair, cx),
-            Some(_) if merge.is_some() => cx.drop_from_peer(DropReason::Duplicate, Some(src)),
-            Some(_) => cx.raise(Dir::Down, AckEvent::ReceiptArrived(src)),
-            None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
+        match (payload::read_digest_of(&msg.body, src), merge) {
+            (Some(pair), _) if is_awaited => self.record_digest(src, pair, cx),
+            (Some(_), Some(id)) if self.is_member(src) => {
+                self.slow_responders.record_late_response(src, id)
+            }
+            (Some(_), Some(_)) => cx.drop_from_peer(DropReason::Stale, Some(src)),
+            (Some(_), None) => cx.raise(Dir::Down, AckEvent::ReceiptArrived(src)),
+            (None, _) => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
+    }
+
+    /// Handles a GET_DIGEST_RSP with which `src` refuses to be merged in this subgroup.
+    pub(super) fn receive_digest_refusal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        self.slow_responders.record_refusal(src);
+        self.stop_awaiting_digest(src, cx);
+    }
+
+    /// Ends the wait for digest entries. Members that have been silent meanwhile are left out of the merge, but
+    /// [slow ones](super::slow_responders) are not.
+    pub(super) fn contribution_timed_out(&mut self, cx: &mut Cx<'_>) {
+        let Some(merging) = &mut self.merging else { return };
+        let Contribution::Collecting { digest, missing, began, .. } = &mut merging.contribution
+        else {
+            return;
+        };
+        let is_alive = |m: &Uuid| cx.ask_below(|reply| Query::LastSeen(*m, reply)) > Some(*began);
+        let slow: Vec<Uuid> =
+            missing.iter().copied().filter(|m| is_rgroups(*m) && is_alive(m)).collect();
+        let (confirmed, unconfirmed): (Vec<Uuid>, Vec<Uuid>) =
+            slow.into_iter().partition(|m| self.slow_responders.has_responded(*m));
+        let responders: Vec<Uuid> = digest.iter().map(|(m, _)| m).collect();
+        if !unconfirmed.is_empty() && self.slow_responders.postpone(&merging.id, &responders) {
+            if merging.lead.is_none() {
+                cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
+            }
+            return self.cancel_merge(cx);
+        }
+        // As for a joiner, the other side can start at what this member has delivered. No later message is stable.
+        for member in confirmed {
+            let window = cx.ask_below(|reply| Query::DigestOf(member, reply));
+            if let Some(pair) = window.and_then(|window| window.get(member)) {
+                digest.set(member, pair);
+            }
+        }
+        self.contribution_complete(cx);
     }
 
     fn record_digest(&mut self, member: Uuid, pair: SeqnoPair, cx: &mut Cx<'_>) {
