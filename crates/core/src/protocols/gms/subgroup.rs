@@ -194,7 +194,7 @@ impl Gms {
     /// Handles a GET_DIGEST_RSP with which `src` refuses to be merged in this subgroup.
     pub(super) fn receive_digest_refusal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         self.slow_responders.record_refusal(src);
-        self.stop_awaiting_digest(src, cx);
+        self.leave_out(src, cx);
     }
 
     /// Ends the wait for digest entries. Members that have been silent meanwhile are left out of the merge, but
@@ -241,10 +241,16 @@ impl Gms {
     /// Continues the merge without `member`, which is leaving or suspected. Cancels the merge if
     /// `member` is its leader.
     pub(super) fn stop_awaiting_digest(&mut self, member: Uuid, cx: &mut Cx<'_>) {
-        let Some(merging) = self.merging.as_mut() else { return };
-        if merging.leader == member {
-            return self.cancel_merge(cx);
+        if self.merging.as_ref().is_some_and(|merging| merging.leader == member) {
+            self.cancel_merge(cx);
+        } else {
+            self.leave_out(member, cx);
         }
+    }
+
+    /// Continues the merge without `member`, unless that has responded.
+    fn leave_out(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        let Some(merging) = self.merging.as_mut() else { return };
         if let Contribution::Collecting { missing, .. } = &mut merging.contribution
             && missing.remove(&member)
             && missing.is_empty()
