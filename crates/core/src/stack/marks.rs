@@ -177,6 +177,8 @@ pub enum Mark {
     AuthorOfSkippedViewReported,
     /// A member delivers the stream of a sequencer all of whose views it skips.
     SkippedTermDelivered,
+    /// A member reports that the others may not deliver such a term, because it has seen other views.
+    DoubtfulTermReported,
     /// After a merge, a member of this partition forwards a message again that this member has delivered.
     OwnSideForwardsAgain,
     /// A message without loopback in an ordered run is reported to state transfer as skipped.

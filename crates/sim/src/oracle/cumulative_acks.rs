@@ -117,6 +117,23 @@ impl<'a> Index<'a> {
         })
     }
 
+    /// Returns whether `m` is a synchronous send whose own outcome listed `member` in `left`, and moved the
+    /// cursor before `later` began.
+    fn reported_as_left(
+        &self,
+        h: &History,
+        m: MessageId,
+        member: Incarnation,
+        later: &SyncOp<'_>,
+    ) -> bool {
+        self.sync_ops.iter().any(|op| {
+            matches!(op.kind, SyncKind::Send(message, _) if message == m)
+                && op.ended < later.began
+                && op.outcome.end == SyncEnd::Complete
+                && op.outcome.left.contains(&h.id(member))
+        })
+    }
+
     /// Returns whether the acknowledgement of `sync_op` by `member` also guarantees that `member`
     /// has the earlier message `m`.
     fn covers(&self, h: &History, sync_op: &SyncOp<'_>, m: MessageId, member: Incarnation) -> bool {
@@ -215,7 +232,8 @@ fn has_earlier_messages(
             let exemption_of = |to| match obligations.exemption(*m, to, *accepted, sync_op.ended) {
                 Some(loss @ (Exemption::LostSequencerTail | Exemption::SeparatedMembers))
                     if (is_own || loss == Exemption::LostSequencerTail)
-                        && !index.reported(h, sync_op, member, *accepted) =>
+                        && !index.reported(h, sync_op, member, *accepted)
+                        && !index.reported_as_left(h, *m, member, sync_op) =>
                 {
                     obligations.transfers.exemption(to, *m, sync_op.ended)
                 }

@@ -22,6 +22,8 @@ pub fn check(h: &History) -> Option<Violation> {
     let mut views: VecMap<Incarnation, ViewId> = VecMap::new();
     // The members that have raised `NotUniform` in their current view.
     let mut warned: BTreeSet<Incarnation> = BTreeSet::new();
+    // The members that have skipped the view before their current one.
+    let mut has_skipped: BTreeSet<Incarnation> = BTreeSet::new();
     // The survivors of each view: the members that installed it and then a later view.
     let mut survivors_by_view: VecMap<ViewId, Vec<Incarnation>> = VecMap::new();
     let mut sending_views: BTreeMap<MessageId, ViewId> = BTreeMap::new();
@@ -43,7 +45,11 @@ pub fn check(h: &History) -> Option<Violation> {
                 if view.is_merge() {
                     merges.entry(incarnation).or_default().push(view.id.id);
                 }
+                has_skipped.remove(&incarnation);
                 if let Some(before) = views.insert(incarnation, view.id) {
+                    if !view.is_merge() && view.id.id > before.id + 1 {
+                        has_skipped.insert(incarnation);
+                    }
                     survivors_by_view.entry(before).or_default().push(incarnation);
                 }
             }
@@ -58,7 +64,12 @@ pub fn check(h: &History) -> Option<Violation> {
                 if let Some(view) = views.get(&incarnation) {
                     let author = h.message(*message).sender;
                     stream_starts.entry((incarnation, author)).or_insert((*message, *view));
-                    if view.creator == h.id(incarnation) {
+                    // A creator that has skipped a view also delivers what was ordered in that one.
+                    let is_late = has_skipped.contains(&incarnation)
+                        && ordered_in
+                            .iter()
+                            .any(|(m, earlier)| m == message && earlier.id < view.id);
+                    if view.creator == h.id(incarnation) && !is_late {
                         ordered_in.insert((*message, *view));
                     }
                     first_delivery

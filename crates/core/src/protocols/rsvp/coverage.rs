@@ -116,8 +116,13 @@ impl StreamState {
     }
 
     /// Returns whether the sequencer has changed, or a merge has happened, since `view`.
-    pub(super) fn term_began_after(&self, view: u64) -> bool {
+    fn term_began_after(&self, view: u64) -> bool {
         self.sequencer.is_some_and(|(_, since)| since > view)
+    }
+
+    /// Returns whether the sequencer has changed, or a merge has happened, with `view` or later.
+    pub(super) fn term_began_since(&self, view: u64) -> bool {
+        self.sequencer.is_some_and(|(_, since)| since >= view)
     }
 
     /// Returns a stream position at or after every multicast that this member has sent on `path`,

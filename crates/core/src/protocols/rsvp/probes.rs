@@ -1,8 +1,9 @@
 //! Ends the wait for a member that will never acknowledge a synchronous multicast.
 //!
 //! When the sequencer is replaced, members can disagree on which of its multicasts was the last. A
-//! member can also skip messages when it installs a merged view that their sender never installs.
-//! In both cases the member has missed the message but stays in the sender's view, so the sender
+//! member can also skip messages when it installs a merged view that their sender never installs,
+//! or when the sequencer's stream reaches it before the merged view does.
+//! In all cases the member has missed the message but stays in the sender's view, so the sender
 //! would wait indefinitely. The sender therefore sends a probe, which asks the member whether it
 //! has missed the message (docs/reference/wire-format.md).
 
@@ -47,7 +48,7 @@ impl SyncMulticast {
 
 impl Rsvp {
     /// Asks `members` whether they have missed the message, if there was a merge or a change of
-    /// sequencer since it was sent.
+    /// sequencer since it was sent, or with the view in which it was sent.
     pub(super) fn probe(
         &mut self,
         id: u64,
@@ -55,7 +56,7 @@ impl Rsvp {
         members: &[Uuid],
         cx: &mut Cx<'_>,
     ) {
-        if !self.streams.term_began_after(send.view) || send.is_queued(cx) {
+        if !self.streams.term_began_since(send.view) || send.is_queued(cx) {
             return;
         }
         let Some((stream, seqno)) = self.streams.position(send.path, cx) else { return };

@@ -17,7 +17,7 @@ use crate::wire::{Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, Mark,
     MembershipEvent, Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace,
-    Uuid, VecMap, View, ViewChange,
+    Uuid, VecMap, View, ViewChange, ViewId,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -47,6 +47,8 @@ pub(super) struct DeliveryState {
     reported: BTreeSet<Uuid>,
     /// For each member, the number of the view since which it has shared this member's views.
     together_since: VecMap<Uuid, u64>,
+    /// The synchronous views that this member has accepted since it installed the last one.
+    pub(super) accepted_views: Vec<ViewId>,
 }
 
 /// The sequencer accounts that the messages passed to the application are charged to.
@@ -164,6 +166,15 @@ impl DeliveryState {
         authors
     }
 
+    /// Returns whether this member has accepted a view for each number that `view` skips, and `member` has
+    /// created none of them. It may then have ordered its messages for a partition of its own.
+    fn knows_no_term_of(&self, member: Uuid, view: &ViewChange) -> bool {
+        let Some(previous) = &view.previous else { return false };
+        let is_known = |number| self.accepted_views.iter().any(|id| id.id == number);
+        (previous.id.id + 1..view.id.id).all(is_known)
+            && self.accepted_views.iter().all(|id| id.creator != member)
+    }
+
     /// Translates the consumption of ordered messages into consumption on the sequencer's account.
     pub(super) fn sequencer_credit(&self, consumed: &Consumed) -> Option<Consumed> {
         if consumed.pool != Pool::Ordered {
@@ -179,6 +190,7 @@ impl DeliveryState {
     pub(super) fn on_view(&mut self, former: Option<Uuid>, view: &ViewChange) {
         self.seen.on_view(view);
         self.reported.clear();
+        self.accepted_views.clear();
         self.together_since.retain(|m, _| view.keeps(*m));
         for member in view.members.iter() {
             self.together_since.entry(*member).or_insert(view.id.id);
@@ -237,6 +249,7 @@ impl DeliveryState {
         }
         self.awaiting_joiner_view.clear();
         self.former.clear();
+        self.accepted_views.clear();
         self.together_since.clear();
         self.past_sequencers.clear();
     }
@@ -330,6 +343,12 @@ impl Sequencer {
             let first_held = messages.iter().position(is_of_joiner).unwrap_or(messages.len());
             let held = messages.split_off(first_held);
             cx.mark(Mark::SkippedTermDelivered);
+            // Members that have installed the skipped views deliver these messages only if `src` had a term there.
+            if !messages.is_empty() && self.delivering.knows_no_term_of(src, view) {
+                cx.mark(Mark::DoubtfulTermReported);
+                cx.trace(|| Trace::FlushIncomplete { of: [src].into() });
+                cx.notify_app(AppEvent::FlushIncomplete { of: [src].into() });
+            }
             self.deliver_all(src, messages, cx);
             if !held.is_empty() {
                 self.delivering.buffered_before_view.insert(src, held);

@@ -34,9 +34,9 @@ use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
-    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FrequentEvents, Group, Interests,
-    Mark, MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied, RunFlow,
-    SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewChange, wire,
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent, FrequentEvents, Group,
+    Interests, Mark, MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied,
+    RunFlow, SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewChange, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -471,6 +471,9 @@ impl Protocol for Sequencer {
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.install(view, cx);
                 return Flow::Stop;
+            }
+            (Dir::Up, Event::Flush(FlushEvent::Freeze { view, .. })) => {
+                self.delivering.accepted_views.push(view.id)
             }
             (_, Event::Membership(MembershipEvent::Closing)) if self.phase == Phase::Open => {
                 self.phase = Phase::Draining;
