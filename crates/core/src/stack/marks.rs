@@ -59,6 +59,8 @@ pub enum Mark {
     JoinerOfPredecessorAnswered,
     /// The leader of a merge leaves while it waits for a response, and tells the representatives.
     LeavingLeaderCancelsMerge,
+    /// The leader of a merge is in the view of a representative, and refuses its digest request.
+    LeaderRefusesSubgroup,
     /// The leader of a merge, or a representative, has not answered the probes of the other.
     MergePeerFailed,
     /// A coordinator does not wait for a member that has not acknowledged an earlier view in time.

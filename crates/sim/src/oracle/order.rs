@@ -104,15 +104,19 @@ fn difference_after_leave(
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let mut periods: Vec<ViewPeriod> = Vec::new();
-    let mut unsynchronized_views = BTreeSet::new();
+    // A member that discards a second copy raises the event only after the view.
+    let unsynchronized_views: BTreeSet<ViewId> = h
+        .entries_of(incarnation)
+        .filter_map(|(_, entry)| match entry.event {
+            EventKind::Trace(Trace::NotSynchronous { view }) => Some(view),
+            _ => None,
+        })
+        .collect();
     let mut installed: Option<&View> = None;
     // The times of the deliveries in the installed view.
     let mut delivered_at = Vec::new();
     for (_, f) in h.entries_of(incarnation) {
         match &f.event {
-            EventKind::Trace(Trace::NotSynchronous { view }) => {
-                unsynchronized_views.insert(*view);
-            }
             EventKind::View(v) => {
                 if let Some(ended) = periods.last_mut() {
                     ended.unsynchronized = unsynchronized_views.contains(&v.id);

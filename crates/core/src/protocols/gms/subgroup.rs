@@ -15,7 +15,8 @@ use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
 use crate::wire::{Extension, MergeId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid, View,
+    Cx, Digest, Dir, DropReason, Mark, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid,
+    View,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -193,6 +194,9 @@ impl Gms {
 
     /// Handles a GET_DIGEST_RSP with which `src` refuses to be merged in this subgroup.
     pub(super) fn receive_digest_refusal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        cx.mark_if(Mark::LeaderRefusesSubgroup, || {
+            self.merging.as_ref().is_some_and(|m| m.leader == src)
+        });
         self.slow_responders.record_refusal(src);
         self.leave_out(src, cx);
     }

@@ -8,8 +8,8 @@
 use super::super::ReliableMulticast;
 use super::{ActiveRepair, PEER_TIMEOUT, Repair, decision, messages};
 use crate::types::capabilities::repairs_tails;
-use crate::wire::envelope::repair::Report;
-use crate::{Cx, Duration, Mark, Time, Uuid, ViewId};
+use crate::wire::envelope::repair::{DeliverySet, Report};
+use crate::{Cx, Duration, Mark, Time, Uuid, VecMap, ViewId};
 use alloc::vec::Vec;
 
 /// How many empty reports a member sends per timeout. All but one of them may be lost.
@@ -20,18 +20,41 @@ const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
 pub(super) struct Progress {
     /// When the repair began or last made progress.
     pub(super) at: Time,
-    /// The senders of which messages were missing at the last check.
-    pub(super) awaited_senders: Vec<Uuid>,
-    /// The lowest number of missing messages so far, once any is known. Only a new low is progress,
-    /// so differing decisions of several deciders cannot prolong the repair without end.
-    fewest_missing: Option<i64>,
+    /// The senders of which decided messages have been missing.
+    senders: VecMap<Uuid, SenderProgress>,
     /// When this member last sent empty reports, or began the repair.
     announced_at: Time,
 }
 
+#[derive(Debug)]
+struct SenderProgress {
+    /// The number of missing messages at the last check.
+    missing: i64,
+    /// The lowest such number so far. Only a new low is progress, so differing decisions of several deciders
+    /// cannot prolong the repair without end.
+    fewest_missing: i64,
+    /// When that low was reached.
+    at: Time,
+}
+
 impl Progress {
     pub(super) fn new(now: Time) -> Self {
-        Self { at: now, awaited_senders: Vec::new(), fewest_missing: None, announced_at: now }
+        Self { at: now, senders: VecMap::new(), announced_at: now }
+    }
+
+    fn record(&mut self, sender: Uuid, missing: i64, now: Time) {
+        match self.senders.get_mut(&sender) {
+            Some(known) if missing < known.fewest_missing => {
+                *known = SenderProgress { missing, fewest_missing: missing, at: now };
+                self.at = now;
+            }
+            Some(known) => known.missing = missing,
+            None if missing > 0 => {
+                let first = SenderProgress { missing, fewest_missing: missing, at: now };
+                self.senders.insert(sender, first);
+            }
+            None => {}
+        }
     }
 }
 
@@ -39,6 +62,14 @@ impl ActiveRepair {
     /// Returns how long the repair waits for an unresponsive member.
     pub(super) fn timeout(&self) -> Duration {
         self.synchrony.as_ref().map_or(PEER_TIMEOUT, |synchrony| synchrony.timeout)
+    }
+
+    /// Returns the survivors of which decided messages were missing at the last check, each with the time of its
+    /// last progress.
+    pub(super) fn awaited_senders(&self) -> impl Iterator<Item = (Uuid, Time)> {
+        let senders = self.progress.senders.iter();
+        let awaited = senders.filter(|(m, sender)| sender.missing > 0 && !self.decides_on(**m));
+        awaited.map(|(m, sender)| (*m, sender.at))
     }
 
     /// Returns whether the messages that were requested at `requested_at` may still be queued on a
@@ -70,26 +101,16 @@ impl Repair {
 impl ReliableMulticast {
     /// Records whether a missing message has arrived since the last call.
     pub(super) fn check_progress(&mut self, now: Time) {
-        let (mut total, mut awaited_senders) = (0_i64, Vec::new());
-        let delivery_sets = self.repair.decided().into_iter().flatten().chain(self.planned_sets());
-        for (sender, delivery_set) in delivery_sets {
+        let count_missing = |(sender, delivery_set): &(Uuid, DeliverySet)| {
             let live = self.senders.get(sender).map(|s| &s.window);
-            let Some(window) = live.or(self.repair.window(*sender)) else { continue };
-            let missing = decision::count_missing(window, delivery_set);
-            if missing > 0 {
-                total = total.saturating_add(missing);
-                awaited_senders.push(*sender);
-            }
-        }
-        let Some(ActiveRepair { progress, .. }) = &mut self.repair.active else { return };
-        progress.awaited_senders = awaited_senders;
-        match progress.fewest_missing {
-            Some(fewest) if total < fewest => {
-                progress.fewest_missing = Some(total);
-                progress.at = now;
-            }
-            None if total > 0 => progress.fewest_missing = Some(total),
-            Some(_) | None => {}
+            let window = live.or(self.repair.window(*sender))?;
+            Some((*sender, decision::count_missing(window, delivery_set)))
+        };
+        let delivery_sets = self.repair.decided().into_iter().flatten().chain(self.planned_sets());
+        let counts: Vec<(Uuid, i64)> = delivery_sets.filter_map(count_missing).collect();
+        let Some(active) = &mut self.repair.active else { return };
+        for (sender, missing) in counts {
+            active.progress.record(sender, missing, now);
         }
     }
 

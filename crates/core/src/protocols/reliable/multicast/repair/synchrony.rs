@@ -134,10 +134,7 @@ impl super::Repair {
     fn blockers(&self, local: Uuid) -> Vec<Uuid> {
         let Some(active) = &self.active else { return Vec::new() };
         match &active.decided {
-            Some(_) => {
-                let senders = active.progress.awaited_senders.iter().copied();
-                senders.filter(|m| !active.decides_on(*m)).collect()
-            }
+            Some(_) => active.awaited_senders().map(|(m, _)| m).collect(),
             None if active.rank(local) == 0 => self.unreported(local),
             None => active.survivors.first().copied().into_iter().collect(),
         }
@@ -271,7 +268,11 @@ impl ReliableMulticast {
         let blockers = self.repair.blockers(local);
         let Some(active) = &self.repair.active else { return };
         let Some(synchrony) = &active.synchrony else { return };
-        if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local) {
+        // The progress of other senders does not prolong the wait for one that supplies nothing.
+        let has_stalled = |(_, progressed_at)| cx.now >= progressed_at + synchrony.timeout * 3;
+        if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local)
+            || active.awaited_senders().any(has_stalled)
+        {
             return self.decide_alone(cx);
         }
         // The decider reports unresponsive members to GMS after one timeout, and the other
