@@ -30,6 +30,8 @@ struct ViewPeriod {
     unrepaired: bool,
     /// Whether the member raised `NotSynchronous` for the view that ended this one.
     unsynchronized: bool,
+    /// Whether that view is a merged one with another sequencer.
+    merge_replaces_sequencer: bool,
     /// The number of messages at the end of `delivered` that may belong to a skipped term.
     of_skipped_term: usize,
 }
@@ -104,22 +106,20 @@ fn difference_after_leave(
 
 fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
     let mut periods: Vec<ViewPeriod> = Vec::new();
-    // A member that discards a second copy raises the event only after the view.
-    let unsynchronized_views: BTreeSet<ViewId> = h
-        .entries_of(incarnation)
-        .filter_map(|(_, entry)| match entry.event {
-            EventKind::Trace(Trace::NotSynchronous { view }) => Some(view),
-            _ => None,
-        })
-        .collect();
+    let mut unsynchronized_views = BTreeSet::new();
     let mut installed: Option<&View> = None;
     // The times of the deliveries in the installed view.
     let mut delivered_at = Vec::new();
     for (_, f) in h.entries_of(incarnation) {
         match &f.event {
+            EventKind::Trace(Trace::NotSynchronous { view }) => {
+                unsynchronized_views.insert(*view);
+            }
             EventKind::View(v) => {
                 if let Some(ended) = periods.last_mut() {
                     ended.unsynchronized = unsynchronized_views.contains(&v.id);
+                    ended.merge_replaces_sequencer =
+                        v.is_merge() && v.coordinator() != ended.sequencer;
                     if installed.is_some_and(|previous| skips_a_term(previous, v)) {
                         ended.of_skipped_term =
                             delivered_at.iter().filter(|at| **at == f.at).count();
@@ -133,6 +133,7 @@ fn periods(h: &History, incarnation: Incarnation) -> Vec<ViewPeriod> {
                     delivered: Vec::new(),
                     unrepaired: false,
                     unsynchronized: false,
+                    merge_replaces_sequencer: false,
                     of_skipped_term: 0,
                 })
             }
@@ -167,10 +168,17 @@ fn unrepaired_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
         .collect()
 }
 
-/// Like [`unrepaired_tails`], for the views that both members ended with `NotSynchronous`.
+/// Like [`unrepaired_tails`], for the views that both members ended with `NotSynchronous`, or one of them if a
+/// merge replaced the sequencer.
 fn unsynchronized_tails(a: &[ViewPeriod], b: &[ViewPeriod]) -> BTreeSet<MessageId> {
     common_views(a, b)
-        .filter(|&(i, j)| a[i].unsynchronized && b[j].unsynchronized)
+        .filter(|&(i, j)| {
+            let (x, y) = (&a[i], &b[j]);
+            // A sequencer that a merge replaces does not wait until the others have its stream, so only they can tell.
+            let is_replaced = x.merge_replaces_sequencer && y.merge_replaces_sequencer;
+            x.unsynchronized && y.unsynchronized
+                || is_replaced && (x.unsynchronized || y.unsynchronized)
+        })
         .flat_map(|(i, j)| delivered_by_one(&a[i..=i], &b[j..=j]))
         .collect()
 }
@@ -280,6 +288,7 @@ mod tests {
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired,
             unsynchronized: false,
+            merge_replaces_sequencer: false,
             of_skipped_term: 0,
         };
         let tail =
@@ -306,6 +315,7 @@ mod tests {
             delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
             unrepaired: number == 5,
             unsynchronized: false,
+            merge_replaces_sequencer: false,
             of_skipped_term: 0,
         };
         let ahead = [period(3, B, &[1]), period(4, A, &[2, 3]), period(5, A, &[])];
