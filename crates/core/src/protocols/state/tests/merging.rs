@@ -72,7 +72,10 @@ fn order_again(during_fetch: bool, in_state: bool) -> TestStack {
     });
     sequencer.send(wire::Message::multicast(Body::bytes("twice")), None);
     let ordered = sequencer.sent().remove(0);
-    m.arrive(2, ordered.clone());
+    let at = |seqno| {
+        ordered.clone().with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(seqno)))
+    };
+    m.arrive(2, at(1));
     assert_eq!(delivered_and_missing(&mut m), (1, 0));
 
     fetch(&mut m, None);
@@ -83,7 +86,7 @@ fn order_again(during_fetch: bool, in_state: bool) -> TestStack {
     if in_state {
         state.headers.put_extension(Extension::StateOrdered([(ids[0], 1)].into()));
     }
-    let arrivals = if during_fetch { [ordered, state] } else { [state, ordered] };
+    let arrivals = if during_fetch { [at(2), state] } else { [state, at(2)] };
     for message in arrivals {
         m.arrive(2, message);
     }
@@ -96,4 +99,26 @@ fn message_ordered_again_is_reported_unless_in_the_state() {
         assert_eq!(delivered_and_missing(&mut order_again(during_fetch, false)), (0, 1));
         assert_eq!(delivered_and_missing(&mut order_again(during_fetch, true)), (0, 0));
     }
+}
+
+#[test]
+fn provided_state_has_a_gap_for_a_discarded_second_copy() {
+    let mut m = order_again(false, false);
+    let [sequencer, local] = [2, 1].map(rgroups_uuid);
+    let mut request = request(None);
+    (request.src, request.dest) = (Some(sequencer.into()), Some(local.into()));
+    m.arrive(2, request);
+    let [(request, to)] = requests(&mut m)[..] else { panic!("one request") };
+    let answer = AnswerState { op: Some(OP), request, to, answer: StateAnswer::Whole(None) };
+    m.stack.submit(m.now, Command::AnswerState(answer));
+    let sent = m.sent();
+    let mut extensions = sent.iter().flat_map(|message| message.headers.extensions());
+    let gaps = extensions.find_map(|extension| match extension {
+        Extension::StateContents(contents) => Some(&contents.gaps),
+        _ => None,
+    });
+    assert!(
+        gaps.is_some_and(|gaps| gaps.iter().any(|gap| (gap.0, gap.2) == (sequencer, 2))),
+        "{gaps:?}"
+    );
 }
