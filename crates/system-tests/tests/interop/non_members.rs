@@ -46,7 +46,7 @@ fn non_members(world: &TestGroup) -> [Peer; 3] {
 
 /// Kills `dying` and waits until `successor` has bound its port.
 fn take_over_port(dying: &Peer, successor: &Peer, world: &TestGroup) {
-    dying.signal("-KILL");
+    dying.kill_and_wait();
     successor.send_line("go");
     successor.expect_any(&format!("physical address=127.0.0.1:{}", world.port + 2), TIMEOUT);
 }

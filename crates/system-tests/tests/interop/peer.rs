@@ -157,6 +157,12 @@ impl Peer {
         assert!(kill.expect("kill runs").success());
     }
 
+    /// Kills the process, and waits until it has released its ports.
+    pub(crate) fn kill_and_wait(&self) {
+        self.signal("-KILL");
+        self.child().wait().expect("the process ends");
+    }
+
     /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
         self.child().id()
