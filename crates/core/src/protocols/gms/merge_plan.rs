@@ -72,7 +72,8 @@ pub(super) fn leader(partitions: &[Partition]) -> Option<Uuid> {
     leader.or_else(|| partitions.iter().map(|p| p.representative).min())
 }
 
-/// Builds the merged view and digest from the representatives' responses.
+/// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge
+/// must be cancelled.
 ///
 /// The view lists the leader first, then each partition in the order of its representative, without
 /// duplicates. Its number exceeds `above` and the numbers of all partitions. The digest has the
@@ -97,7 +98,10 @@ pub(super) fn combine(
     let has_survivors = |v: &View| v.members.iter().any(|m| members.contains(m));
     let partitions: Vec<&(View, Digest)> =
         responses.values().filter(|(v, _)| has_survivors(v)).collect();
-    if partitions.len() < 2 {
+    // A member that lagged when it reported may have installed the same view as another partition since.
+    // Merging the two would separate members that have never lost contact.
+    let view_ids: BTreeSet<ViewId> = partitions.iter().map(|(v, _)| v.id).collect();
+    if partitions.len() < 2 || view_ids.len() < partitions.len() {
         return None;
     }
     let number = partitions.iter().map(|(v, _)| v.id.id).max()?.max(above) + 1;
@@ -176,6 +180,13 @@ mod tests {
         let (v, _) = combine(id(1), &responses, 0, |m| m == id(3)).unwrap();
         assert_eq!((&v.members[..], v.subgroups.len()), (&ids(&[1, 2, 4])[..], 2));
         assert!(combine(id(1), &responses, 0, |m| m == id(3) || m == id(4)).is_none());
+    }
+
+    #[test]
+    fn partitions_with_the_same_view_are_not_merged() {
+        let of = |members: &[u64]| (View::new(5, id(1), ids(members)), Digest::default());
+        let responses = [(id(1), of(&[1, 2])), (id(3), of(&[3]))].into();
+        assert!(combine(id(1), &responses, 0, |_| false).is_none());
     }
 
     #[test]
