@@ -115,11 +115,6 @@ impl StreamState {
         self.view
     }
 
-    /// Returns whether the sequencer has changed, or a merge has happened, since `view`.
-    fn term_began_after(&self, view: u64) -> bool {
-        self.sequencer.is_some_and(|(_, since)| since > view)
-    }
-
     /// Returns whether the sequencer has changed, or a merge has happened, with `view` or later.
     pub(super) fn term_began_since(&self, view: u64) -> bool {
         self.sequencer.is_some_and(|(_, since)| since >= view)
@@ -176,7 +171,9 @@ impl StreamState {
                 Extension::CoversUnordered { seqno } => {
                     coverage.own_stream = coverage.own_stream.max(Some(seqno));
                 }
-                Extension::CoversOrdered { view, seqno } if !self.term_began_after(view) => {
+                Extension::CoversOrdered { view, seqno }
+                    if !self.term_began_since(view.saturating_add(1)) =>
+                {
                     coverage.ordered = Some(OrderedPosition { view, number: seqno });
                 }
                 // Without tail repair, messages of an earlier term can arrive in this one, where
