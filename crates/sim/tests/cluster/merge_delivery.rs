@@ -9,7 +9,7 @@ use rgroups_core::stack::app::SyncOutcome;
 use rgroups_core::types::incident::Cause;
 use rgroups_core::types::send;
 use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Consumption, StatePolicy};
+use rgroups_sim::cluster::{Consumption, StatePolicy, transport_addresses};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId, TopicEvent};
 use rgroups_sim::marks::{self, LayerMark, Mark};
@@ -713,28 +713,47 @@ fn fragment_that_refused_ones_have_overtaken_is_not_kept() {
     assert!(reached.contains(&Mark::Layer(LayerMark::FragmentBehindRefusedUnicasts)));
 }
 
-/// Both ends name their session after their first common view, which is not the same one here.
+/// Both ends name their session after their first common view, which is not the same one here. During a state
+/// transfer, the joiner's frames also overtake the event of the view.
 #[test]
 fn member_that_skips_the_view_of_a_joiner_receives_its_direct_topics() {
-    let mut c = group(1, with_view_synchrony(StackPlan::udp()).with_routes(), &ALL);
-    c.subscribe("C", 1);
-    c.run_for(SECOND);
-    drop_messages(&mut c, "A", "C", "NAKACK2", "RepairCommit");
+    for (stack, plan) in
+        [("udp", StackPlan::udp()), ("tcp", StackPlan::tcp(transport_addresses(5)))]
+    {
+        for fetches_state in [false, true] {
+            let plan = with_view_synchrony(plan.clone()).with_routes();
+            let mut c = Cluster::new(Settings { cluster_key: true, ..Settings::new(1, plan) });
+            c.form(&ALL);
+            c.subscribe("C", 1);
+            c.run_for(SECOND);
+            if fetches_state {
+                c.provide_state("A", StatePolicy::Silent);
+                c.fetch_state("C", Some("A"), 10 * SECOND);
+            }
+            skip_the_view_of_a_publisher(&mut c);
+
+            let count = |is_counted: fn(&TopicEvent) -> bool| {
+                entries(&c, "C")
+                    .filter(|e| matches!(e, EventKind::Topic(event) if is_counted(event)))
+                    .count()
+            };
+            let delivered = count(|event| matches!(event, TopicEvent::Delivered { .. }));
+            let gaps = count(|event| matches!(event, TopicEvent::Gap { .. }));
+            assert_eq!((delivered, gaps), (5, 0), "{stack}, fetches a state: {fetches_state}");
+        }
+    }
+}
+
+/// J joins and publishes five messages. C skips that view, and installs the one with which K joins.
+fn skip_the_view_of_a_publisher(c: &mut Cluster) {
+    drop_messages(c, "A", "C", "NAKACK2", "RepairCommit");
     c.start("J");
-    await_members(&mut c, "J", 4);
+    await_members(c, "J", 4);
     c.publish("J", 1, 100, 5);
     c.run_for(3 * SECOND);
     c.start("K");
-    await_members(&mut c, "K", 5);
+    await_members(c, "K", 5);
     assert_eq!(c.view("C").map(|view| view.members.len()), Some(3));
     c.clear_rules();
-    c.run_for(10 * SECOND);
-
-    let count = |is_counted: fn(&TopicEvent) -> bool| {
-        entries(&c, "C")
-            .filter(|e| matches!(e, EventKind::Topic(event) if is_counted(event)))
-            .count()
-    };
-    assert_eq!(count(|event| matches!(event, TopicEvent::Delivered { .. })), 5);
-    assert_eq!(count(|event| matches!(event, TopicEvent::Gap { .. })), 0);
+    c.run_for(15 * SECOND);
 }
