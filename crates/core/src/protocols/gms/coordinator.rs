@@ -325,9 +325,19 @@ impl Gms {
         }
         self.full_view_sent =
             view.coordinator() == local && (self.full_view_sent || view.members.len() > 1);
+        let overdue: Vec<Uuid> = receivers.intersection(&self.overdue).copied().collect();
         self.collect_acks(view.id, receivers, cx);
         if let Some(windows) = windows {
             self.install_or_defer(view, windows, local, None, cx);
+        }
+        // These members get no retransmission, and the multicast may wait behind queued data.
+        for member in overdue {
+            if cx.has_connections()
+                && capabilities::is_rgroups(member)
+                && !self.requests.is_departing(member)
+            {
+                self.send_full_view(member, None, cx);
+            }
         }
     }
 
@@ -335,12 +345,7 @@ impl Gms {
     fn collect_acks(&mut self, view: ViewId, mut missing: BTreeSet<Uuid>, cx: &mut Cx<'_>) {
         missing.retain(|m| !self.requests.is_departing(*m));
         cx.mark_if(Mark::OverdueMemberNotAwaited, || !missing.is_disjoint(&self.overdue));
-        for member in missing.extract_if(.., |m| self.overdue.contains(m)) {
-            // The member gets no retransmission, and the multicast may wait behind queued data.
-            if cx.has_connections() && capabilities::is_rgroups(member) {
-                self.send_full_view(member, None, cx);
-            }
-        }
+        missing.retain(|m| !self.overdue.contains(m));
         let wait = self.config.view_ack_collection_timeout;
         let resend_after = wait / FIRST_RESEND_DIVISOR;
         cx.arm(ACKS, cx.now + resend_after);
