@@ -5,7 +5,7 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::{DropReason, Duration, Rng, Trace};
+use rgroups_core::{DropReason, Duration, Rng, Trace, Uuid, View};
 use rgroups_sim::cluster::transport_addresses;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
@@ -45,6 +45,12 @@ fn ordered_stacks() -> impl Iterator<Item = (String, StackPlan)> {
 
 fn group(seed: u64, plan: &StackPlan, names: &[&str]) -> Cluster {
     group_with(Settings::new(seed, plan.clone()), names)
+}
+
+/// Returns a group whose fragments already fit the MTU of a slow link.
+fn group_on_ethernet(plan: &StackPlan, names: &[&str]) -> Cluster {
+    let link = Link::ethernet(100, 256_000);
+    group_with(Settings { link, ..Settings::new(1, plan.clone()) }, names)
 }
 
 fn group_with(settings: Settings, names: &[&str]) -> Cluster {
@@ -111,7 +117,8 @@ fn queue_backlog(c: &mut Cluster, senders: &[&str]) -> BTreeSet<MessageId> {
     sent
 }
 
-/// Runs until the healthy members have delivered `sent`. Fails if they do not, or if one of them suspects another.
+/// Runs until the healthy members have delivered `sent`. Fails if they do not, or if one of them suspects another
+/// or merges with it.
 fn assert_all_delivered(c: &mut Cluster, sent: &BTreeSet<MessageId>, case: &str) {
     let count_missing = |c: &Cluster, member| sent.difference(&delivered(c, member)).count();
     for _ in 0..40 {
@@ -120,12 +127,20 @@ fn assert_all_delivered(c: &mut Cluster, sent: &BTreeSet<MessageId>, case: &str)
             break;
         }
     }
+    let is_healthy = |member: &Uuid| HEALTHY.contains(&&*c.history().name_of(*member));
     for member in HEALTHY {
         assert_eq!(count_missing(c, member), 0, "{case}: {member} lacks messages");
         for event in events(c, member) {
-            if let EventKind::SuspectNotified(suspect) = event {
-                let suspect = c.history().name_of(*suspect);
-                assert!(!HEALTHY.contains(&&*suspect), "{case}: {member} suspected {suspect}");
+            match event {
+                EventKind::SuspectNotified(suspect) => {
+                    assert!(!is_healthy(suspect), "{case}: {member} suspected {suspect}");
+                }
+                EventKind::View(view) => {
+                    let with_healthy = |subgroup: &&View| subgroup.members.iter().any(is_healthy);
+                    let sides = view.subgroups.iter().filter(with_healthy).count();
+                    assert!(sides <= 1, "{case}: {member} was separated before {view:?}");
+                }
+                _ => {}
             }
         }
     }
@@ -216,6 +231,20 @@ fn leave_that_follows_a_join_behind_a_backlog_is_confirmed() {
     assert!(events.any(|event| matches!(event, EventKind::Left { confirmed: true })));
 }
 
+/// The coordinator does not wait for E, so it would not repeat the view, whose multicast is behind the backlog.
+#[test]
+fn view_overtakes_a_backlog_to_an_overdue_member() {
+    let mut c = group(1, &StackPlan::tcp(transport_addresses(5)), &HEALTHY);
+    let pattern = Pattern { from: c.host("E"), ..Pattern::of_kind("GMS", "VIEW_ACK") };
+    c.add_rule(Rule::new(pattern, Action::Drop, None));
+    c.start("F");
+    c.run_for(3 * SECOND);
+    c.set_link("A", "E", slow_link(2));
+    queue_backlog(&mut c, &["A"]);
+    c.start("G");
+    assert!(c.run_until(2 * SECOND, |c| share_a_view(c, &["A", "B", "E", "F", "G"])));
+}
+
 /// The joiner starts at the coordinator's digest, so it requests the backlogs of the other senders. It
 /// repeats these requests until the messages arrive.
 #[test]
@@ -241,7 +270,7 @@ fn joiner_is_sent_a_backlog_about_once() {
 fn joiners_wait_for_a_view_change_that_makes_progress() {
     let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
     let mut c = group(1, &plan, &HEALTHY);
-    c.set_links(Link { bandwidth: Some(40_000), ..slow_link(1) });
+    c.set_links(Link { bandwidth: Some(60_000), ..slow_link(1) });
     queue_backlog(&mut c, &["B"]);
     let began = c.now();
     c.start("F");
@@ -270,11 +299,7 @@ fn tail_that_takes_longer_than_the_timeouts_is_repaired() {
         for slow in ["A", "E"] {
             let case = format!("{stack}, slow link to {slow}");
             // D comes first, because with total order only the sequencer has a tail.
-            let link = Link::ethernet(100, 256_000);
-            let mut c = group_with(
-                Settings { link, ..Settings::new(1, plan.clone()) },
-                &["D", "A", "B", "E"],
-            );
+            let mut c = group_on_ethernet(&plan, &["D", "A", "B", "E"]);
             for from in ["A", "B", "E"].into_iter().filter(|from| *from != slow) {
                 c.set_link(from, slow, slow_link(2));
             }
@@ -293,6 +318,58 @@ fn tail_that_takes_longer_than_the_timeouts_is_repaired() {
             assert_agreement(&c, &case);
         }
     }
+}
+
+/// Makes the links between `slow` and the other healthy members carry less than the minimum rate.
+fn starve_links_of(c: &mut Cluster, slow: &str) {
+    let link = Link { bandwidth: Some(30_000), ..Link::ethernet(1, 16_000) };
+    for other in HEALTHY.into_iter().filter(|other| *other != slow) {
+        c.set_link(other, slow, link);
+    }
+}
+
+/// The backlog would take minutes. The starved member, which may be the decider, installs the view without
+/// it, and delivers it afterwards.
+#[test]
+fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
+    for (stack, plan) in stacks() {
+        let is_ordered = plan.find("SEQUENCER").is_some();
+        let plan = plan.with("GMS", "view_synchrony", "true");
+        // The sequencer has every ordered message.
+        for starved in if is_ordered { &["E"][..] } else { &["A", "E"] } {
+            let case = format!("{stack}, {starved} is starved");
+            let mut c = group_on_ethernet(&plan, &["A", "B", "D", "E"]);
+            starve_links_of(&mut c, starved);
+            let sent = queue_backlog(&mut c, &["B"]);
+            c.crash("D");
+            // The decider gives up after 15 s, and the others 15 s after its decision.
+            assert!(c.run_until(35 * SECOND, |c| share_a_view(c, &HEALTHY)), "{case}: no view");
+            assert!(reports_disagreement(&c, starved), "{case}");
+            let is_incomplete = |event: &EventKind| {
+                matches!(event, EventKind::Trace(Trace::FlushIncomplete { .. }))
+            };
+            assert!(!events(&c, starved).any(is_incomplete), "{case}: the tail of D is complete");
+            c.run_for(30 * SECOND);
+            c.set_links(Link::ethernet(100, 256_000));
+            assert_all_delivered(&mut c, &sent, &case);
+        }
+    }
+}
+
+/// The decider reports its progress, so the others would wait as long as it does.
+#[test]
+fn view_does_not_wait_for_a_tail_on_a_starved_link() {
+    let (stack, plan) = &stacks()[0];
+    let mut c = group_on_ethernet(plan, &["D", "A", "B", "E"]);
+    starve_links_of(&mut c, "A");
+    c.block_link("D", "A");
+    queue_backlog(&mut c, &["D"]);
+    c.run_for(3 * SECOND);
+    c.crash("D");
+    c.heal();
+    assert!(!c.run_until(10 * SECOND, |c| share_a_view(c, &HEALTHY)), "{stack}: no progress");
+    assert!(c.run_until(10 * SECOND, |c| share_a_view(c, &HEALTHY)), "{stack}: no view");
+    assert!(HEALTHY.iter().all(|member| reports_disagreement(&c, member)), "{stack}");
 }
 
 /// Returns when A has installed the merged view, while B and E are still receiving what A has ordered.
@@ -368,10 +445,28 @@ fn merge_keeps_a_live_member_whose_response_is_late() {
     }
 }
 
+/// The link to the representative may have failed in one direction, so the other subgroup must not wait for ever.
+#[test]
+fn merge_is_not_postponed_for_ever_for_a_live_member_that_never_responds() {
+    for (stack, plan) in stacks() {
+        let mut c = partitioned_group(1, &plan);
+        let pattern = Pattern { from: c.host("B"), ..Pattern::of_kind("GMS", "GET_DIGEST_RSP") };
+        c.add_rule(Rule::new(pattern, Action::Delay(1_000 * SECOND), None));
+        c.heal();
+        let has_merged = |c: &Cluster| c.view("C").is_some_and(|view| view.members.len() > 2);
+        assert!(c.run_until(60 * SECOND, has_merged), "{stack}: no merge");
+    }
+}
+
 /// E receives the unicasts of the joiner long before it installs their view.
 #[test]
 fn unicasts_of_a_joiner_outlast_a_long_view_change() {
-    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
+    // The longer timeout lowers the minimum rate.
+    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true").with(
+        "GMS",
+        "view_synchrony_timeout",
+        "15000",
+    );
     let mut c = group(1, &plan, &HEALTHY);
     c.set_link("A", "E", Link { bandwidth: Some(25_000), ..Link::lan() });
     queue_backlog(&mut c, &["A"]);

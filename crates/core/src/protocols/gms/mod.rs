@@ -131,8 +131,8 @@ attributes! {
         /// SEQUENCER always enables it. Not in JGroups, which had FLUSH until version 4.
         view_synchrony: bool = false,
         /// How long an unresponsive member may block a synchronous view change before it is
-        /// suspected. After three times this value, the view is installed without agreement.
-        /// Default 5 s.
+        /// suspected. After three times this value, the view is installed without agreement. The
+        /// same happens if less than 750 kB of the missing messages arrive in that time. Default 5 s.
         view_synchrony_timeout: Duration = Duration::from_secs(5),
         /// Maximum bytes of unicasts buffered from one sender that is not in the view yet. Default
         /// 4M.

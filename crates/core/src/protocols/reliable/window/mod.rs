@@ -331,6 +331,14 @@ impl Window {
         matches!(self.slots.get(seqno), Some(Slot::Held(_) | Slot::Delivered(_)))
     }
 
+    /// Returns the credit that message `seqno` costs, if it is stored.
+    pub(crate) fn cost_of(&self, seqno: i64) -> Option<u64> {
+        match self.slots.get(seqno)? {
+            Slot::Held(stored) | Slot::Delivered(stored) => Some(message_cost(stored.length())),
+            Slot::Empty | Slot::DeliveredAndDropped => None,
+        }
+    }
+
     /// Returns whether a message beyond the delivered watermark was delivered out of order.
     pub(crate) fn has_out_of_order_delivery(&self) -> bool {
         let beyond = 1..=self.received.wrapping_sub(self.delivered);

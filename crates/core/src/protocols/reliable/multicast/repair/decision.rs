@@ -67,13 +67,24 @@ pub(super) fn missing_from_window<'a>(
     lacking(window.delivered(), |n| window.has(n), delivery_set)
 }
 
-/// Returns how many messages up to the end of `delivery_set` are missing from `window`.
-pub(super) fn count_missing(window: &Window, delivery_set: &DeliverySet) -> i64 {
+/// How much of a delivery set a window holds, up to the end of the set.
+pub(super) struct Arrivals {
+    /// The number of messages that it lacks.
+    pub(super) missing: i64,
+    /// The size of those that await delivery, as flow control counts it.
+    pub(super) bytes: u64,
+}
+
+pub(super) fn count_arrivals(window: &Window, delivery_set: &DeliverySet) -> Arrivals {
     let delivered = window.delivered();
     let span = delivery_set.upto.wrapping_sub(delivered).max(0);
     let received = window.received().wrapping_sub(delivered).min(span);
-    let held = (1..=received).filter(|i| window.has(delivered.wrapping_add(*i))).count();
-    span - held as i64
+    let mut arrivals = Arrivals { missing: span, bytes: 0 };
+    for cost in (1..=received).filter_map(|i| window.cost_of(delivered.wrapping_add(i))) {
+        arrivals.missing -= 1;
+        arrivals.bytes += cost;
+    }
+    arrivals
 }
 
 fn lacking<'a>(

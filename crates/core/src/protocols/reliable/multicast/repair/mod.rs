@@ -21,7 +21,7 @@
 //!
 //! Every wait is bounded. After [`PEER_TIMEOUT`] without [`progress`], the next survivor
 //! replaces an unresponsive decider, and a decider proceeds without an unresponsive survivor. After
-//! three times that long, a member installs the view with the messages it has. Such decisions are
+//! three times that long, or on a starved link, a member installs the view with the messages it has. Such decisions are
 //! marked as not [`DeliverySet::certain`], and a member that applies one counts it and emits
 //! [`Trace::FlushIncomplete`].
 //!
@@ -389,6 +389,9 @@ impl ReliableMulticast {
         let Some(active) = &self.repair.active else { return };
         let local = cx.local();
         cx.arm(REPAIR, cx.now + REPAIR_INTERVAL);
+        if active.is_starved(cx.now) {
+            return self.give_up(cx);
+        }
         if active.synchrony.is_some() {
             return self.advance_synchronous_change(cx);
         }
@@ -398,7 +401,7 @@ impl ReliableMulticast {
                 RepairPhase::Fetching { .. } => self.fetch(cx),
             }
         } else if active.due_decider_rank(cx.now) >= MAX_DECIDERS {
-            self.decide_alone(cx);
+            self.give_up(cx);
         } else {
             self.send_report(cx);
         }
@@ -452,12 +455,25 @@ impl ReliableMulticast {
         cx.raise(Dir::Up, FlushEvent::Repaired { view: active.view.id, agreed });
     }
 
-    /// Decides from the local windows alone, because no decision arrived in time.
-    fn decide_alone(&mut self, cx: &mut Cx<'_>) {
-        let undecided = self.repair.frozen.iter().filter(|(_, f)| f.delivery_set.is_none());
-        let delivery_sets = undecided.filter_map(|(m, f)| {
-            let own = f.sender.window.summary(*m, None);
-            Some((*m, decision::union_of_reports(&[&own], decision::Reporters::Some)?))
+    /// Stops waiting. Applies the decision as far as its messages have arrived, and decides the other tails from the
+    /// local windows alone.
+    fn give_up(&mut self, cx: &mut Cx<'_>) {
+        let known = || self.repair.decided().into_iter().flatten().chain(self.planned_sets());
+        let delivery_sets = self.repair.undecided().filter_map(|(of, window)| {
+            let decided = known().find(|(m, _)| *m == of).map(|(_, delivery_set)| delivery_set);
+            let delivery_set = match decided {
+                Some(decided)
+                    if decision::missing_from_window(window, decided).next().is_none() =>
+                {
+                    decided.clone()
+                }
+                Some(decided) => decision::shortened(window, decided),
+                None => {
+                    let own = window.summary(of, None);
+                    decision::union_of_reports(&[&own], decision::Reporters::Some)?
+                }
+            };
+            Some((of, delivery_set))
         });
         let delivery_sets: Vec<(Uuid, DeliverySet)> = delivery_sets.collect();
         self.apply_decision(&delivery_sets, cx);

@@ -4,8 +4,12 @@
 //! The timeouts therefore count from the last *progress*, which is the arrival of such a message. A member
 //! that still lacks some is *catching up*. It sends empty reports to the members that wait for it, which
 //! count as progress there.
+//!
+//! A trickle of messages would prolong a view change for as long as the backlog lasts. A member therefore
+//! also stops waiting if its link is *starved*, which means that the messages arrive below a minimum rate.
 
 use super::super::ReliableMulticast;
+use super::decision::Arrivals;
 use super::{ActiveRepair, PEER_TIMEOUT, Repair, decision, messages};
 use crate::types::capabilities::repairs_tails;
 use crate::wire::envelope::repair::{DeliverySet, Report};
@@ -15,6 +19,12 @@ use alloc::vec::Vec;
 /// How many empty reports a member sends per timeout. All but one of them may be lost.
 const EMPTY_REPORTS_PER_TIMEOUT: u32 = 10;
 
+/// The bytes of missing messages that must arrive per [period](ActiveRepair::starvation_period). With the
+/// default period, that is 50 kB/s.
+const MIN_BYTES_PER_PERIOD: u64 = 750_000;
+/// The period in a view change that is not synchronous.
+const DEFAULT_STARVATION_PERIOD: Duration = Duration::from_secs(15);
+
 /// The progress of one repair.
 #[derive(Debug)]
 pub(super) struct Progress {
@@ -22,6 +32,8 @@ pub(super) struct Progress {
     pub(super) at: Time,
     /// The senders of which decided messages have been missing.
     senders: VecMap<Uuid, SenderProgress>,
+    /// Present while messages are missing.
+    period: Option<Period>,
     /// When this member last sent empty reports, or began the repair.
     announced_at: Time,
 }
@@ -33,25 +45,43 @@ struct SenderProgress {
     /// The lowest such number so far. Only a new low is progress, so differing decisions of several deciders
     /// cannot prolong the repair without end.
     fewest_missing: i64,
-    /// When that low was reached.
-    at: Time,
+}
+
+/// The time in which the next [`MIN_BYTES_PER_PERIOD`] must arrive.
+#[derive(Debug)]
+struct Period {
+    since: Time,
+    /// The bytes of decided messages that had arrived by then.
+    bytes: u64,
 }
 
 impl Progress {
     pub(super) fn new(now: Time) -> Self {
-        Self { at: now, senders: VecMap::new(), announced_at: now }
+        Self { at: now, senders: VecMap::new(), period: None, announced_at: now }
     }
 
-    fn record(&mut self, sender: Uuid, missing: i64, now: Time) {
+    fn record(&mut self, arrivals: &[(Uuid, Arrivals)], now: Time) {
+        for (sender, of_sender) in arrivals {
+            self.record_missing(*sender, of_sender.missing, now);
+        }
+        let bytes = arrivals.iter().map(|(_, of_sender)| of_sender.bytes).sum();
+        if arrivals.iter().all(|(_, of_sender)| of_sender.missing == 0) {
+            self.period = None;
+        } else if self.period.as_ref().is_none_or(|p| bytes >= p.bytes + MIN_BYTES_PER_PERIOD) {
+            self.period = Some(Period { since: now, bytes });
+        }
+    }
+
+    fn record_missing(&mut self, sender: Uuid, missing: i64, now: Time) {
+        let lowest = SenderProgress { missing, fewest_missing: missing };
         match self.senders.get_mut(&sender) {
             Some(known) if missing < known.fewest_missing => {
-                *known = SenderProgress { missing, fewest_missing: missing, at: now };
+                *known = lowest;
                 self.at = now;
             }
             Some(known) => known.missing = missing,
             None if missing > 0 => {
-                let first = SenderProgress { missing, fewest_missing: missing, at: now };
-                self.senders.insert(sender, first);
+                self.senders.insert(sender, lowest);
             }
             None => {}
         }
@@ -64,12 +94,21 @@ impl ActiveRepair {
         self.synchrony.as_ref().map_or(PEER_TIMEOUT, |synchrony| synchrony.timeout)
     }
 
-    /// Returns the survivors of which decided messages were missing at the last check, each with the time of its
-    /// last progress.
-    pub(super) fn awaited_senders(&self) -> impl Iterator<Item = (Uuid, Time)> {
+    /// Returns the time over which the rate of arrivals is measured.
+    fn starvation_period(&self) -> Duration {
+        self.synchrony.as_ref().map_or(DEFAULT_STARVATION_PERIOD, |synchrony| synchrony.timeout * 3)
+    }
+
+    /// Returns whether the missing messages arrive too slowly to wait for them.
+    pub(super) fn is_starved(&self, now: Time) -> bool {
+        self.progress.period.as_ref().is_some_and(|p| now >= p.since + self.starvation_period())
+    }
+
+    /// Returns the survivors of which decided messages were missing at the last check.
+    pub(super) fn awaited_senders(&self) -> impl Iterator<Item = Uuid> {
         let senders = self.progress.senders.iter();
         let awaited = senders.filter(|(m, sender)| sender.missing > 0 && !self.decides_on(**m));
-        awaited.map(|(m, sender)| (*m, sender.at))
+        awaited.map(|(m, _)| *m)
     }
 
     /// Returns whether the messages that were requested at `requested_at` may still be queued on a
@@ -101,16 +140,15 @@ impl Repair {
 impl ReliableMulticast {
     /// Records whether a missing message has arrived since the last call.
     pub(super) fn check_progress(&mut self, now: Time) {
-        let count_missing = |(sender, delivery_set): &(Uuid, DeliverySet)| {
+        let count_arrivals = |(sender, delivery_set): &(Uuid, DeliverySet)| {
             let live = self.senders.get(sender).map(|s| &s.window);
             let window = live.or(self.repair.window(*sender))?;
-            Some((*sender, decision::count_missing(window, delivery_set)))
+            Some((*sender, decision::count_arrivals(window, delivery_set)))
         };
         let delivery_sets = self.repair.decided().into_iter().flatten().chain(self.planned_sets());
-        let counts: Vec<(Uuid, i64)> = delivery_sets.filter_map(count_missing).collect();
-        let Some(active) = &mut self.repair.active else { return };
-        for (sender, missing) in counts {
-            active.progress.record(sender, missing, now);
+        let arrivals: Vec<(Uuid, Arrivals)> = delivery_sets.filter_map(count_arrivals).collect();
+        if let Some(active) = &mut self.repair.active {
+            active.progress.record(&arrivals, now);
         }
     }
 

@@ -134,7 +134,7 @@ impl super::Repair {
     fn blockers(&self, local: Uuid) -> Vec<Uuid> {
         let Some(active) = &self.active else { return Vec::new() };
         match &active.decided {
-            Some(_) => active.awaited_senders().map(|(m, _)| m).collect(),
+            Some(_) => active.awaited_senders().collect(),
             None if active.rank(local) == 0 => self.unreported(local),
             None => active.survivors.first().copied().into_iter().collect(),
         }
@@ -268,12 +268,8 @@ impl ReliableMulticast {
         let blockers = self.repair.blockers(local);
         let Some(active) = &self.repair.active else { return };
         let Some(synchrony) = &active.synchrony else { return };
-        // The progress of other senders does not prolong the wait for one that supplies nothing.
-        let has_stalled = |(_, progressed_at)| cx.now >= progressed_at + synchrony.timeout * 3;
-        if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local)
-            || active.awaited_senders().any(has_stalled)
-        {
-            return self.decide_alone(cx);
+        if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local) {
+            return self.give_up(cx);
         }
         // The decider reports unresponsive members to GMS after one timeout, and the other
         // survivors only after two. The decider goes first because it creates the view that
@@ -300,7 +296,8 @@ impl ReliableMulticast {
         if active.synchrony.is_none() {
             return true;
         }
-        let mut agreed = active.decided.is_some();
+        let is_decided = active.decided.is_some();
+        let mut agreed = is_decided;
         let delivery_sets = active.decided.take().unwrap_or_default();
         for (m, delivery_set) in &delivery_sets {
             let Some(sender) = self.senders.get_mut(m) else { continue };
@@ -323,7 +320,8 @@ impl ReliableMulticast {
             active.view.contains(*m) && !cx.is_member(*m) && delivery_set.upto != 0
         });
         let of_survivors = delivery_sets.into_iter().filter(|(m, _)| active.view.contains(*m));
-        if agreed {
+        // The others need the decision even if this member has given up on some of its messages.
+        if is_decided {
             self.repair.survivor_sets = Some((active.view.id, of_survivors.collect()));
         }
         agreed && all && !skipped_messages
