@@ -379,8 +379,8 @@ pub const ALL: &[Code] = &[
         "RG0419",
         None,
         "members may have delivered different messages before a view change",
-        "set GMS.view_synchrony=true on every member; if it is set, a member was paused or \
-         unreachable",
+        "set GMS.view_synchrony=true on every member; if it is set, a member was paused, \
+         unreachable or behind a very slow link",
     ),
     code(
         "RG0420",

@@ -10,6 +10,7 @@ use rgroups_sim::cluster::transport_addresses;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
+use rgroups_sim::oracle::{Conditions, order, synchrony, views};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 use rgroups_test_support::SeedRange;
 use std::collections::BTreeSet;
@@ -152,6 +153,32 @@ fn assert_agreement(c: &Cluster, case: &str) {
     }
 }
 
+/// Returns two joins and the departure of D in a random order.
+fn shuffled_changes(rng: &mut Rng) -> [(&'static str, Change); 3] {
+    let mut changes: [(&str, Change); 3] = [
+        ("F joins", |c| c.start("F")),
+        ("G joins", |c| c.start("G")),
+        if rng.chance(0.5) {
+            ("D leaves", |c| c.leave("D"))
+        } else {
+            ("D crashes", |c| c.crash("D"))
+        },
+    ];
+    rng.shuffle(&mut changes);
+    changes
+}
+
+/// Applies one or more of `changes` at random times, and describes them.
+fn apply_some(c: &mut Cluster, changes: &[(&str, Change); 3], rng: &mut Rng) -> String {
+    let mut description = String::new();
+    for (name, change) in &changes[..rng.between(1, 3) as usize] {
+        c.run_for(rng.duration(Duration::ZERO, 4 * SECOND));
+        description += &format!(", {name} at {}", c.now());
+        change(c);
+    }
+    description
+}
+
 /// Draws the stack, the rate, the senders, and a sequence of changes that may begin with a merge.
 #[test]
 fn random_changes_lose_no_message_of_a_backlog() {
@@ -161,16 +188,7 @@ fn random_changes_lose_no_message_of_a_backlog() {
         let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
         let megabits = rng.between(3, 12);
         let senders = *rng.pick(&[&["A"][..], &["B"], &HEALTHY]).expect("there are senders");
-        let mut changes: [(&str, Change); 3] = [
-            ("F joins", |c| c.start("F")),
-            ("G joins", |c| c.start("G")),
-            if rng.chance(0.5) {
-                ("D leaves", |c| c.leave("D"))
-            } else {
-                ("D crashes", |c| c.crash("D"))
-            },
-        ];
-        rng.shuffle(&mut changes);
+        let changes = shuffled_changes(&mut rng);
         let merges = rng.chance(0.4);
 
         let mut case = format!("seed {seed}, {stack}, {megabits} Mbit/s, senders {senders:?}");
@@ -185,11 +203,7 @@ fn random_changes_lose_no_message_of_a_backlog() {
             case += ", merge";
             c.heal();
         }
-        for (name, change) in &changes[..rng.between(1, 3) as usize] {
-            c.run_for(rng.duration(Duration::ZERO, 4 * SECOND));
-            case += &format!(", {name} at {}", c.now());
-            change(&mut c);
-        }
+        case += &apply_some(&mut c, &changes, &mut rng);
         assert_all_delivered(&mut c, &sent, &case);
     }
 }
@@ -320,9 +334,12 @@ fn tail_that_takes_longer_than_the_timeouts_is_repaired() {
     }
 }
 
-/// Makes the links between `slow` and the other healthy members carry less than the minimum rate.
-fn starve_links_of(c: &mut Cluster, slow: &str) {
-    let link = Link { bandwidth: Some(30_000), ..Link::ethernet(1, 16_000) };
+/// A rate below the minimum for which a view waits, in bytes per second.
+const STARVED_RATE: u64 = 30_000;
+
+/// Limits the links from the other healthy members to `slow` to `bytes_per_second`.
+fn limit_links_to(c: &mut Cluster, slow: &str, bytes_per_second: u64) {
+    let link = Link { bandwidth: Some(bytes_per_second), ..Link::ethernet(1, 16_000) };
     for other in HEALTHY.into_iter().filter(|other| *other != slow) {
         c.set_link(other, slow, link);
     }
@@ -339,7 +356,7 @@ fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
         for starved in if is_ordered { &["E"][..] } else { &["A", "E"] } {
             let case = format!("{stack}, {starved} is starved");
             let mut c = group_on_ethernet(&plan, &["A", "B", "D", "E"]);
-            starve_links_of(&mut c, starved);
+            limit_links_to(&mut c, starved, STARVED_RATE);
             let sent = queue_backlog(&mut c, &["B"]);
             c.crash("D");
             // The decider gives up after 15 s, and the others 15 s after its decision.
@@ -356,12 +373,47 @@ fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
     }
 }
 
+/// Draws rates on both sides of the minimum. A member that gives up keeps the order, and reports any difference.
+#[test]
+fn random_changes_on_a_starved_link_lose_no_message_of_a_survivor() {
+    for seed in SeedRange::from_env(1, 8) {
+        let mut rng = Rng::new(seed);
+        let stacks = stacks();
+        let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
+        let ordered = plan.find("SEQUENCER").is_some();
+        let rate = rng.between(STARVED_RATE, 70_000);
+        let slow = *rng.pick(&HEALTHY).expect("there are members");
+        let senders = *rng.pick(&[&["A"][..], &["B"], &HEALTHY]).expect("there are senders");
+        let changes = shuffled_changes(&mut rng);
+
+        let mut case = format!("seed {seed}, {stack}, {rate} B/s to {slow}, senders {senders:?}");
+        let plan = plan.clone().with("GMS", "view_synchrony", "true");
+        let mut c = group_on_ethernet(&plan, &["A", "B", "D", "E"]);
+        limit_links_to(&mut c, slow, rate);
+        let sent = queue_backlog(&mut c, senders);
+        case += &apply_some(&mut c, &changes, &mut rng);
+        c.run_for(rng.duration(20 * SECOND, 90 * SECOND));
+        c.set_links(Link::ethernet(100, 256_000));
+        assert_all_delivered(&mut c, &sent, &case);
+
+        let mut violations = views::check(c.history());
+        violations.extend(synchrony::check(
+            c.history(),
+            &Conditions { ordered, ..Conditions::default() },
+        ));
+        if ordered {
+            violations.extend(order::check(c.history()));
+        }
+        assert_eq!(violations, [], "{case}");
+    }
+}
+
 /// The decider reports its progress, so the others would wait as long as it does.
 #[test]
 fn view_does_not_wait_for_a_tail_on_a_starved_link() {
     let (stack, plan) = &stacks()[0];
     let mut c = group_on_ethernet(plan, &["D", "A", "B", "E"]);
-    starve_links_of(&mut c, "A");
+    limit_links_to(&mut c, "A", STARVED_RATE);
     c.block_link("D", "A");
     queue_backlog(&mut c, &["D"]);
     c.run_for(3 * SECOND);
