@@ -17,7 +17,7 @@ use crate::stack::queued::Filter;
 use crate::wire::envelope::{Abandoned, LastOrdered};
 use crate::wire::route::Route;
 use crate::wire::session::RouteHash;
-use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap};
+use crate::{Digest, Pool, Suspicion, SyncLevel, Time, Uuid, VecMap, ViewId};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -78,6 +78,9 @@ pub enum Query<'a> {
     Digest(&'a Reply<Digest>),
     /// Like [`Query::Digest`], for the given sender only (reliable multicast).
     DigestOf(Uuid, &'a Reply<Digest>),
+    /// Like [`Query::Digest`], but no entry is below the agreed start of the given synchronous view
+    /// (reliable multicast).
+    DigestAtView(ViewId, &'a Reply<Digest>),
     /// Whether a message can be admitted now, and which members limit it (flow control).
     SendCapacity {
         /// The destination; `None` for a multicast.

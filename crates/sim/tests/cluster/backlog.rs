@@ -91,6 +91,13 @@ fn reports_disagreement(c: &Cluster, name: &str) -> bool {
     })
 }
 
+fn count_duplicates(c: &Cluster, name: &str) -> usize {
+    let is_duplicate = |event: &&EventKind| {
+        matches!(event, EventKind::Trace(Trace::Dropped { why: DropReason::Duplicate, .. }))
+    };
+    events(c, name).filter(is_duplicate).count()
+}
+
 /// Returns a cluster with the views `[A, B, E]` and `[C, D]`, which merge once it is healed.
 fn partitioned_group(seed: u64, plan: &StackPlan) -> Cluster {
     let mut c = group(seed, plan, &["C", "D", "A", "B", "E"]);
@@ -168,15 +175,11 @@ fn shuffled_changes(rng: &mut Rng) -> [(&'static str, Change); 3] {
     changes
 }
 
-/// Applies one or more of `changes` at random times, and describes them.
-fn apply_some(c: &mut Cluster, changes: &[(&str, Change); 3], rng: &mut Rng) -> String {
-    let mut description = String::new();
-    for (name, change) in &changes[..rng.between(1, 3) as usize] {
-        c.run_for(rng.duration(Duration::ZERO, 4 * SECOND));
-        description += &format!(", {name} at {}", c.now());
-        change(c);
-    }
-    description
+/// Runs for a random time, applies `change`, and describes it.
+fn apply_later(c: &mut Cluster, (name, change): (&str, Change), rng: &mut Rng) -> String {
+    c.run_for(rng.duration(Duration::ZERO, 4 * SECOND));
+    change(c);
+    format!(", {name} at {}", c.now())
 }
 
 /// Draws the stack, the rate, the senders, and a sequence of changes that may begin with a merge.
@@ -203,7 +206,9 @@ fn random_changes_lose_no_message_of_a_backlog() {
             case += ", merge";
             c.heal();
         }
-        case += &apply_some(&mut c, &changes, &mut rng);
+        for change in &changes[..rng.between(1, 3) as usize] {
+            case += &apply_later(&mut c, *change, &mut rng);
+        }
         assert_all_delivered(&mut c, &sent, &case);
     }
 }
@@ -271,11 +276,26 @@ fn joiner_is_sent_a_backlog_about_once() {
     assert_all_delivered(&mut c, &sent, "tcp");
     c.run_for(60 * SECOND);
     assert!(delivered(&c, "F").len() > MESSAGES);
-    let is_duplicate = |event: &&EventKind| {
-        matches!(event, EventKind::Trace(Trace::Dropped { why: DropReason::Duplicate, .. }))
-    };
-    let duplicates = events(&c, "F").filter(is_duplicate).count();
+    let duplicates = count_duplicates(&c, "F");
     assert!(duplicates < MESSAGES / 2, "{duplicates} duplicates");
+}
+
+/// E cannot tell whether the rest of the backlog is queued or lost.
+#[test]
+fn stall_during_a_view_change_does_not_send_the_backlog_twice() {
+    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
+    let mut c = group(1, &plan, &HEALTHY);
+    c.set_link("B", "E", slow_link(2));
+    let sent = queue_backlog(&mut c, &["B"]);
+    c.start("F");
+    c.run_for(2 * SECOND);
+    c.block_link("B", "E");
+    c.run_for(3 * SECOND);
+    c.heal();
+    assert_all_delivered(&mut c, &sent, "tcp");
+    assert_agreement(&c, "tcp");
+    let duplicates = count_duplicates(&c, "E");
+    assert!(duplicates < MESSAGES / 10, "{duplicates} duplicates");
 }
 
 /// The coordinator needs the backlog of B before it installs the view, which takes longer than a joiner
@@ -337,10 +357,10 @@ fn tail_that_takes_longer_than_the_timeouts_is_repaired() {
 /// A rate below the minimum for which a view waits, in bytes per second.
 const STARVED_RATE: u64 = 30_000;
 
-/// Limits the links from the other healthy members to `slow` to `bytes_per_second`.
+/// Limits the links from the members that have started so far to `slow`. They share one queue, so all need the same rate.
 fn limit_links_to(c: &mut Cluster, slow: &str, bytes_per_second: u64) {
     let link = Link { bandwidth: Some(bytes_per_second), ..Link::ethernet(1, 16_000) };
-    for other in HEALTHY.into_iter().filter(|other| *other != slow) {
+    for other in ["A", "B", "D", "E", "F", "G"].into_iter().filter(|other| *other != slow) {
         c.set_link(other, slow, link);
     }
 }
@@ -373,6 +393,24 @@ fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
     }
 }
 
+/// The coordinator's own windows are then behind the start of the view.
+#[test]
+fn joiner_delivers_no_earlier_message_if_the_coordinator_has_given_up() {
+    for (stack, plan) in stacks().into_iter().filter(|(_, plan)| plan.find("SEQUENCER").is_none()) {
+        let mut c = group_on_ethernet(&plan.with("GMS", "view_synchrony", "true"), &HEALTHY);
+        limit_links_to(&mut c, "A", STARVED_RATE);
+        // These fit the credit, so all are sent before the join.
+        let sent = (0..MESSAGES / 3).map(|_| multicast(&mut c, "B")).collect();
+        c.run_for(100 * MILLISECOND);
+        c.start("F");
+        limit_links_to(&mut c, "A", STARVED_RATE);
+        assert!(c.run_until(30 * SECOND, |c| c.view("F").is_some()), "{stack}: no join");
+        assert!(reports_disagreement(&c, "A"), "{stack}");
+        assert_all_delivered(&mut c, &sent, &stack);
+        assert_eq!(delivered(&c, "F"), BTreeSet::new(), "{stack}");
+    }
+}
+
 /// Draws rates on both sides of the minimum. A member that gives up keeps the order, and reports any difference.
 #[test]
 fn random_changes_on_a_starved_link_lose_no_message_of_a_survivor() {
@@ -391,7 +429,10 @@ fn random_changes_on_a_starved_link_lose_no_message_of_a_survivor() {
         let mut c = group_on_ethernet(&plan, &["A", "B", "D", "E"]);
         limit_links_to(&mut c, slow, rate);
         let sent = queue_backlog(&mut c, senders);
-        case += &apply_some(&mut c, &changes, &mut rng);
+        for change in &changes[..rng.between(1, 3) as usize] {
+            case += &apply_later(&mut c, *change, &mut rng);
+            limit_links_to(&mut c, slow, rate);
+        }
         c.run_for(rng.duration(20 * SECOND, 90 * SECOND));
         c.set_links(Link::ethernet(100, 256_000));
         assert_all_delivered(&mut c, &sent, &case);

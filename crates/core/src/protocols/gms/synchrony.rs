@@ -43,8 +43,8 @@ impl Gms {
     }
 
     /// Returns the digest at the start of `view`, which is about to be installed, or `None` if this
-    /// member does not use view synchrony. An existing member's entry is the current position of
-    /// the local receive window for it, a member that a merge adds has its entry from the merge
+    /// member does not use view synchrony. An existing member's entry is its last multicast
+    /// before the view, a member that a merge adds has its entry from the merge
     /// digest, and a joiner's entry is zero.
     pub(super) fn start_digest_of(
         &self,
@@ -55,7 +55,7 @@ impl Gms {
         if !capabilities::synchronizes(cx.local()) {
             return None;
         }
-        let own = cx.ask_below(|reply| Query::Digest(reply))?;
+        let own = cx.ask_below(|reply| Query::DigestAtView(view.id, reply))?;
         let given = match windows {
             ReceiveWindowUpdate::Set(digest) => return Some(digest.clone()),
             ReceiveWindowUpdate::Merge(digest) => Some(digest),

@@ -80,7 +80,9 @@ impl Protocol for StubLayer {
         let n = *self.sent.lock().unwrap();
         let pair = |m: Uuid| (m, SeqnoPair { delivered: n, received: n });
         match query {
-            Query::Digest(reply) => reply.send(group.members().iter().copied().map(pair).collect()),
+            Query::Digest(reply) | Query::DigestAtView(_, reply) => {
+                reply.send(group.members().iter().copied().map(pair).collect())
+            }
             Query::DigestOf(m, reply) => reply.send([pair(*m)].into_iter().collect()),
             _ => None,
         }

@@ -378,6 +378,11 @@ impl Protocol for ReliableMulticast {
             Query::ProbeHeader { reply, .. } => {
                 reply.send((self.settings.id, Header::NakAck(NakAckHeader::HighestSeqno(0))))
             }
+            Query::DigestAtView(view, reply) => {
+                let mut digest = self.digest(group);
+                self.repair.raise_to_start_of(*view, &mut digest);
+                reply.send(digest)
+            }
             Query::DigestOf(member, reply) => reply.send(self.digest_of(*member, group)),
             Query::DeliveredUpTo { of, multicast: true, reply } => {
                 self.pair(*of, group).and_then(|pair| reply.send(pair.delivered))

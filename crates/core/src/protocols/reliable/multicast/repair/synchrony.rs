@@ -22,10 +22,12 @@
 use super::super::ReliableMulticast;
 use super::{ActiveRepair, PEER_TIMEOUT, RepairPhase, decision, deliver_set};
 use crate::types::message::is_membership_message;
-use crate::wire::Flags;
 use crate::wire::envelope::ranges::{Ranges, is_after};
 use crate::wire::envelope::repair::{DeliverySet, Report, SenderState};
-use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId};
+use crate::wire::{Flags, SeqnoPair};
+use crate::{
+    Batch, Cx, Digest, Dir, Duration, FlushEvent, Message, Mutant, Time, Uuid, View, ViewId,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -182,6 +184,16 @@ impl super::Repair {
             || self.survivor_sets.as_ref().is_some_and(|(id, _)| *id == view)
     }
 
+    /// Moves the entries of `digest` to the decided start of `view`. This member's windows are behind it
+    /// if it has given up on some messages.
+    pub(in super::super) fn raise_to_start_of(&self, view: ViewId, digest: &mut Digest) {
+        let decided = self.survivor_sets.iter().filter(|(id, _)| *id == view);
+        for (m, delivery_set) in decided.flat_map(|(_, delivery_sets)| delivery_sets) {
+            let upto = delivery_set.upto;
+            digest.raise(*m, SeqnoPair { delivered: upto, received: upto });
+        }
+    }
+
     /// Returns the delivery sets of the change in progress, once they are decided.
     pub(super) fn decided(&self) -> Option<&Vec<(Uuid, DeliverySet)>> {
         self.active.as_ref()?.decided.as_ref()
@@ -226,17 +238,20 @@ impl ReliableMulticast {
     /// them.
     ///
     /// On connections, the decision overtakes messages that are still queued, and requests would queue
-    /// them again. Their senders' announcements reveal a loss, so this waits until the change stalls.
+    /// them again. Their senders' announcements reveal a loss, so this waits until the change stalls, and
+    /// then marks only the next message of each sender.
     pub(super) fn request_survivor_messages(&mut self, cx: &mut Cx<'_>) {
         if self.repair.active.as_ref().is_some_and(|r| r.awaits_queued_messages(r.since, cx)) {
             return;
         }
         let delivery_sets = self.repair.decided().cloned().unwrap_or_default();
+        let is_loss_announced = cx.has_connections() && self.settings.announces;
         for (m, delivery_set) in delivery_sets {
-            if let Some(sender) = self.senders.get_mut(&m) {
-                sender.window.note_highest(delivery_set.upto, cx.now);
-                self.schedule.watch(&sender.window.gaps, cx);
-            }
+            let Some(sender) = self.senders.get_mut(&m) else { continue };
+            let next = decision::missing_from_window(&sender.window, &delivery_set).next();
+            let highest = next.filter(|_| is_loss_announced).unwrap_or(delivery_set.upto);
+            sender.window.note_highest(highest, cx.now);
+            self.schedule.watch(&sender.window.gaps, cx);
         }
     }
 
