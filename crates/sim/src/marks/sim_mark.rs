@@ -61,6 +61,8 @@ pub enum SimMark {
     JoinerHasDiscardedTail,
     /// A view change times out while a slow handshake delays the replacement of a reset connection.
     ViewMeetsSlowReconnection,
+    /// A removed member has never reached a survivor, which therefore lacks the start of a later joiner.
+    JoinerNeverReached,
     /// A missed map change justifies a `FlushIncomplete`.
     TailDiffersInMapChange,
     /// A missed RPC justifies a `FlushIncomplete`.

@@ -11,7 +11,7 @@ use crate::network::Host;
 use crate::oracle::Exemption;
 use crate::oracle::faults::{FaultKind, Faults, LinkOutage};
 use rgroups_core::types::capabilities;
-use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
+use rgroups_core::{Duration, Evidence, OpResult, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeSet;
 
 /// The maximum time for which a pending view waits to be installed.
@@ -152,9 +152,30 @@ fn lacks_common_start(
         was_lost_in_partition(h, run.faults.link_outages(h), *s, incarnations, incomplete.at)
     };
     let all_had_excluded = || !incomplete.of.is_empty() && incomplete.of.iter().all(had_excluded);
+    let none_reached_a_joiner = || {
+        let joined = |q: Incarnation| h.views_of(q).first().map(|(i, _)| *i);
+        let mut earlier = incarnations.iter().filter(|q| joined(**q) < joined(p.incarnation));
+        earlier.any(|q| incomplete.of.iter().all(|s| has_never_heard(h, *q, *s, incomplete.at)))
+    };
     incarnations.iter().any(|q| {
         missed_a_merge(h, *q, p, incomplete) || skipped_previous_view(h, *q, p, incomplete)
     }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
+        || SimMark::JoinerNeverReached.reach_if(none_reached_a_joiner())
+}
+
+/// Returns whether `joiner` has suspected `s` by `until`, without ever having heard from it. It then lacks
+/// everything before the start of a later joiner.
+fn has_never_heard(h: &History, joiner: Incarnation, s: Uuid, until: Time) -> bool {
+    let Some((first_view, _)) = h.views_of(joiner).first().cloned() else { return false };
+    let joined_at = h.entries[first_view].at;
+    h.entries_of(joiner).any(|(_, entry)| match entry.event {
+        EventKind::Trace(Trace::UnverifiedSuspicion {
+            member,
+            why: Evidence::Silence(silence),
+            ..
+        }) => member == s && entry.at <= until && entry.at <= joined_at + silence,
+        _ => false,
+    })
 }
 
 /// Returns whether one of `members` had departed, or was paused, slow, connecting slowly or cut off from another one,
