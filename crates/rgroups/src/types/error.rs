@@ -443,7 +443,7 @@ impl Diagnose for TrySendError {
 #[non_exhaustive]
 pub enum CloseError {
     /// The coordinator did not confirm the leave in time. The other members will remove this member
-    /// through failure detection. Contains the time waited.
+    /// through failure detection, or have done so already. Contains the time waited.
     #[error("left the cluster without confirmation from the coordinator after {0:?}")]
     Unconfirmed(Duration),
     /// The drain timed out. The callers of the running RPC handlers get no response.

@@ -3,9 +3,10 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
 use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
-use rgroups_sim::{Cluster, Settings};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 use rgroups_test_support::SeedRange;
 
 /// Selects one of the four presets, or the UDP or TCP preset with view synchrony.
@@ -90,4 +91,34 @@ fn stability_rounds_complete_while_members_come_and_go() {
         results += if key == "stability_received" { value } else { 0 };
     });
     assert!(results >= 3, "{results}");
+}
+
+/// B acknowledges the unicast and then discards it, so only the leave can tell C of the loss.
+#[test]
+fn leave_of_a_member_that_is_unaware_of_its_exclusion_is_not_confirmed() {
+    for seed in 0..6 {
+        let plan = plan(seed).with("MERGE3", "min_interval", "600000").with(
+            "MERGE3",
+            "max_interval",
+            "700000",
+        );
+        let mut cluster = Cluster::new(Settings::new(seed, plan));
+        cluster.form(&["A", "B", "C"]);
+        let leaver = cluster.incarnation("C").expect("C is running");
+        // C would learn of its exclusion from the view.
+        let views = Pattern { to: cluster.host("C"), ..Pattern::of_kind("GMS", "VIEW") };
+        cluster.add_rule(Rule::new(views, Action::Drop, None));
+        cluster.freeze("C");
+        let has_excluded = |c: &Cluster| c.view("B").is_some_and(|view| view.members.len() == 2);
+        assert!(cluster.run_until(Duration::from_secs(90), has_excluded), "seed {seed}");
+        cluster.resume("C");
+        cluster.send("C", &Outgoing::new(Some("B"), 100));
+        cluster.leave("C");
+        cluster.run_for(Duration::from_secs(15));
+        let mut events = cluster.history().entries_of(leaver).map(|(_, entry)| &entry.event);
+        let is_reported = |event: &EventKind| {
+            matches!(event, EventKind::Left { confirmed: false } | EventKind::Undelivered(_))
+        };
+        assert!(events.any(is_reported), "seed {seed}");
+    }
 }

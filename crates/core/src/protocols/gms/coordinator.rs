@@ -262,6 +262,8 @@ impl Gms {
         for m in &next.leavers {
             self.send_leave_response(*m, cx);
         }
+        let removed = base.without(&view).into_iter();
+        self.removed_as_suspects.extend(removed.filter(|m| !next.leavers.contains(m)));
         if !self.requests.volunteers.is_empty() {
             self.voluntary_leavers = self.requests.volunteers.iter().copied().collect();
         }
@@ -506,7 +508,10 @@ impl Gms {
         let (installed, stays) = (self.is_member(leaver), latest_view.contains(leaver));
         if !stays {
             self.requests.withdraw_join(leaver);
-            if installed || self.excluded.contains(&leaver) {
+            if self.removed_as_suspects.contains(&leaver) && capabilities::is_rgroups(leaver) {
+                // Members have discarded its last unicasts, although they acknowledged them.
+                cx.send_urgent(payload::leave_refusal(leaver));
+            } else if installed || self.excluded.contains(&leaver) {
                 // The leaver has already been removed, and the response was lost.
                 self.send_leave_response(leaver, cx);
             } else if is_coordinator {

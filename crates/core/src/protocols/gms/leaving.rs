@@ -313,6 +313,16 @@ impl Gms {
         }
     }
 
+    /// Handles the response that this member was removed as a suspect before its request arrived.
+    pub(super) fn on_leave_refused(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        match self.role {
+            Role::Leaving(Leave { phase: LeavePhase::Requested { .. }, .. }) => {
+                self.finish(false, cx)
+            }
+            _ => cx.drop_from_peer(DropReason::Stale, Some(src)),
+        }
+    }
+
     /// Retransmits the request or, at the timeout, leaves without confirmation. Failure detection
     /// then notifies the other members.
     pub(super) fn leave_timer(&mut self, cx: &mut Cx<'_>) {

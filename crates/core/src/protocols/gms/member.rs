@@ -207,6 +207,7 @@ impl Gms {
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
         self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));
+        self.removed_as_suspects.retain(|m| self.excluded.contains(m));
         cx.change(GroupChange::View(Some(Arc::clone(view))));
         match windows {
             ReceiveWindowUpdate::MatchView => {}

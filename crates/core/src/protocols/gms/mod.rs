@@ -241,6 +241,8 @@ pub struct Gms {
     held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains, oldest first.
     excluded: Vec<Uuid>,
+    /// Those of them that this member has removed as suspects, or is about to.
+    removed_as_suspects: BTreeSet<Uuid>,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce
@@ -319,6 +321,7 @@ impl Gms {
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, msg, cx),
             GmsKind::JoinRsp => self.receive_join_response(src, msg, cx),
             GmsKind::LeaveReq => self.receive_leave(src, h, msg, cx),
+            GmsKind::LeaveRsp if h.merge_rejected => self.on_leave_refused(src, cx),
             GmsKind::LeaveRsp => self.on_leave_confirmed(src, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, msg, cx),

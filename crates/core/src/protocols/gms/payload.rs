@@ -99,6 +99,12 @@ pub(super) fn leave_response(leaver: Uuid) -> Message {
     message(Some(leaver), header(GmsKind::LeaveRsp), Body::Empty, flags)
 }
 
+/// Builds the LEAVE_RSP that tells `leaver` that it was removed as a suspect, before it asked to leave.
+pub(super) fn leave_refusal(leaver: Uuid) -> Message {
+    let h = GmsHeader { merge_rejected: true, ..header(GmsKind::LeaveRsp) };
+    message(Some(leaver), h, Body::Empty, Flags::OOB | Flags::NO_RELIABILITY)
+}
+
 /// Builds the multicast that announces `view`, as a delta to `base` if possible.
 pub(super) fn view_multicast(view: &View, base: Option<&View>) -> Message {
     let flags = Flags::NO_RELAY | Flags::NO_FC;
