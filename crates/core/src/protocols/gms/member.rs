@@ -8,7 +8,7 @@ use super::slow_responders::SlowResponders;
 use super::unrepaired::report_unrepaired_tails;
 use super::urgent::send_with_urgent_copy;
 use super::view_recovery::ViewRecovery;
-use super::{Gms, MAX_EXCLUDED, Role, SUCCESSOR, VIEW_RECOVERY, payload};
+use super::{Gms, MAX_EXCLUDED, MAX_REMOVED_SUSPECTS, Role, SUCCESSOR, VIEW_RECOVERY, payload};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
@@ -207,7 +207,9 @@ impl Gms {
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
         self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));
-        self.removed_as_suspects.retain(|m| self.excluded.contains(m));
+        let suspects = &mut self.removed_as_suspects;
+        suspects.retain(|m| !view.contains(*m));
+        suspects.drain(..suspects.len().saturating_sub(MAX_REMOVED_SUSPECTS));
         cx.change(GroupChange::View(Some(Arc::clone(view))));
         match windows {
             ReceiveWindowUpdate::MatchView => {}

@@ -241,8 +241,8 @@ pub struct Gms {
     held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains, oldest first.
     excluded: Vec<Uuid>,
-    /// Those of them that this member has removed as suspects, or is about to.
-    removed_as_suspects: BTreeSet<Uuid>,
+    /// The latest of them that this member has removed as suspects, or is about to, oldest first.
+    removed_as_suspects: Vec<Uuid>,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce
@@ -276,6 +276,8 @@ struct Counters {
 
 /// Maximum number of excluded members that are tracked.
 const MAX_EXCLUDED: usize = 1024;
+/// Maximum number of them whose leave is refused. A live one soon notices its exclusion by itself.
+const MAX_REMOVED_SUSPECTS: usize = 64;
 
 impl Gms {
     /// Creates the protocol with the given configuration.
