@@ -393,6 +393,28 @@ fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
     }
 }
 
+/// One frame can take longer than the timeout, while heartbeats overtake it. The simulator does not slice
+/// frames, so the messages are withheld instead.
+#[test]
+fn sender_that_is_heard_on_its_connection_is_not_suspected() {
+    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
+    for receiver in ["A", "E"] {
+        let mut c = group(1, &plan, &HEALTHY);
+        for kind in ["MSG", "XMIT_RSP"] {
+            let (from, to) = (c.host("B"), c.host(receiver));
+            let pattern = Pattern { from, to, ..Pattern::of_kind("NAKACK2", kind) };
+            c.add_rule(Rule::new(pattern, Action::Drop, None));
+        }
+        let sent = [multicast(&mut c, "B")].into();
+        c.start("F");
+        c.run_for(12 * SECOND);
+        assert!(delivered(&c, receiver).is_empty());
+        c.clear_rules();
+        assert_all_delivered(&mut c, &sent, receiver);
+        assert_agreement(&c, receiver);
+    }
+}
+
 /// The coordinator's own windows are then behind the start of the view.
 #[test]
 fn joiner_delivers_no_earlier_message_if_the_coordinator_has_given_up() {

@@ -1,4 +1,4 @@
-//! View changes while the coordinator's multicasts are queued for a slow link. The backlog takes longer
+//! View changes while multicasts are queued for a slow link. The backlog takes longer
 //! to send than any timeout of a view change.
 
 use crate::group::{GROUP_FORMATION_TIMEOUT, NAMES};
@@ -12,7 +12,11 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-crate::tests![join_and_leave_lose_no_queued_multicast, merge_loses_no_queued_multicast];
+crate::tests![
+    join_and_leave_lose_no_queued_multicast,
+    merge_loses_no_queued_multicast,
+    join_behind_queued_multicasts_of_all_members_excludes_nobody,
+];
 
 const TOPIC: &str = "backlog";
 const MESSAGES: u8 = 70;
@@ -22,14 +26,21 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug)]
 struct Stack {
     is_tcp: bool,
-    is_ordered: bool,
+    order: Order,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Order {
+    Fifo,
+    ViewSynchrony,
+    Total,
 }
 
 const STACKS: [Stack; 4] = [
-    Stack { is_tcp: true, is_ordered: false },
-    Stack { is_tcp: true, is_ordered: true },
-    Stack { is_tcp: false, is_ordered: false },
-    Stack { is_tcp: false, is_ordered: true },
+    Stack { is_tcp: true, order: Order::Fifo },
+    Stack { is_tcp: true, order: Order::Total },
+    Stack { is_tcp: false, order: Order::Fifo },
+    Stack { is_tcp: false, order: Order::Total },
 ];
 
 fn join_and_leave_lose_no_queued_multicast() {
@@ -52,6 +63,37 @@ fn merge_loses_no_queued_multicast() {
         group.await_view_size(3, 2);
         group.publish_during(|group| group.topology.set_bridge_link("up"));
         group.await_view_size(0, 5);
+    }
+}
+
+/// Every connection to the slow member adds to the queue in which the view waits.
+fn join_behind_queued_multicasts_of_all_members_excludes_nobody() {
+    let senders = NAMES.len() - 1;
+    // At the lower rate, one frame of the slow member takes longer than the timeout of a view change.
+    for (slow_hosts, rate) in [(2..=2, "500kbit"), (1..=senders, "1mbit")] {
+        let mut group = Group::of(Stack { is_tcp: true, order: Order::ViewSynchrony }, senders);
+        for host in slow_hosts.clone() {
+            group.topology.throttle_with_long_queues(host, rate);
+        }
+        let views: Vec<_> = group.members.iter().map(|member| member.channel.view()).collect();
+        for Member { channel, runtime } in &group.members {
+            let topic = channel.topic::<Bytes>(TOPIC).with_codec::<Raw>();
+            runtime.spawn(async move {
+                for _ in 0..50 {
+                    topic
+                        .publish(&Bytes::from(vec![0; 20_000]))
+                        .await
+                        .expect("the channel is open");
+                }
+            });
+        }
+        std::thread::sleep(Duration::from_secs(3));
+        group.join_next_host();
+        for (member, before) in views.iter().enumerate() {
+            group.await_view_size(member, NAMES.len());
+            let after = group.members[member].channel.view();
+            assert_eq!(after.id().id, before.id().id + 1, "slow hosts {slow_hosts:?}");
+        }
     }
 }
 
@@ -83,9 +125,12 @@ impl Group {
             let seeds = (1..=NAMES.len()).map(|host| format!("10.77.0.{host}:7800").parse());
             config = Config::tcp(seeds.map(|seed| seed.expect("an endpoint")));
         }
-        if self.stack.is_ordered {
-            config = config.with_total_order().expect("the presets allow total order");
-        }
+        let config = match self.stack.order {
+            Order::Fifo => Ok(config),
+            Order::ViewSynchrony => config.set("GMS", "view_synchrony", "true"),
+            Order::Total => config.with_total_order(),
+        };
+        let config = config.expect("the presets allow every order");
         let builder = Channel::builder(config).cluster_key(self.key.clone()).broadcast(TOPIC);
         let builder = builder.name(NAMES[host - 1]).bind_addr([10, 77, 0, host as u8].into());
         self.members.push(self.topology.on_host(host, || {

@@ -13,7 +13,7 @@ use super::decision::Arrivals;
 use super::{ActiveRepair, PEER_TIMEOUT, Repair, decision, messages};
 use crate::types::capabilities::repairs_tails;
 use crate::wire::envelope::repair::{DeliverySet, Report};
-use crate::{Cx, Duration, Mark, Time, Uuid, VecMap, ViewId};
+use crate::{Cx, Duration, Mark, Query, Time, Uuid, VecMap, ViewId};
 use alloc::vec::Vec;
 
 /// How many empty reports a member sends per timeout. All but one of them may be lost.
@@ -111,6 +111,15 @@ impl ActiveRepair {
         awaited.map(|(m, _)| *m)
     }
 
+    /// Returns whether missing messages of `sender` are probably on their way. On a slow connection, one frame can
+    /// take longer than the timeout. Heartbeats overtake it, and a connection carries them only to members.
+    pub(super) fn is_receiving_from(&self, sender: Uuid, cx: &Cx<'_>) -> bool {
+        let is_recent = |at: Time| cx.running_time().since(at) < self.timeout();
+        cx.has_connections()
+            && self.awaited_senders().any(|m| m == sender)
+            && cx.ask_below(|reply| Query::LastSeen(sender, reply)).is_some_and(is_recent)
+    }
+
     /// Returns whether the messages that were requested at `requested_at` may still be queued on a
     /// connection. It would queue them again for each further request, which UDP does not.
     pub(super) fn awaits_queued_messages(&self, requested_at: Time, cx: &Cx<'_>) -> bool {
@@ -152,7 +161,8 @@ impl ReliableMulticast {
         }
     }
 
-    /// Sends empty reports to the members that wait for this one, if it has made progress since the last ones.
+    /// Sends empty reports to the members that wait for this one, if it has made progress since the last ones
+    /// or is [receiving](ActiveRepair::is_receiving_from) a message.
     ///
     /// All survivors wait for the decider. In a synchronous change, the decider waits for the others in turn
     /// before it creates the next view. If that view already waits behind a merged one, all members wait for
@@ -162,7 +172,8 @@ impl ReliableMulticast {
         let is_overtaken = active.synchrony.as_ref().is_some_and(|s| s.is_overtaken());
         let Progress { at, announced_at, .. } = active.progress;
         let is_due = cx.now >= announced_at + active.timeout() / EMPTY_REPORTS_PER_TIMEOUT;
-        if !is_due || (at <= announced_at && !is_overtaken) {
+        let is_receiving = || active.awaited_senders().any(|m| active.is_receiving_from(m, cx));
+        if !is_due || !(at > announced_at || is_overtaken || is_receiving()) {
             return;
         }
         active.progress.announced_at = cx.now;

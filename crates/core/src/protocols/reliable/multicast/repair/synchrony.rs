@@ -280,7 +280,7 @@ impl ReliableMulticast {
         });
         self.request_boundaries(timed_out, cx);
         self.request_survivor_messages(cx);
-        let blockers = self.repair.blockers(local);
+        let mut blockers = self.repair.blockers(local);
         let Some(active) = &self.repair.active else { return };
         let Some(synchrony) = &active.synchrony else { return };
         if cx.now >= synchrony.gives_up_at(active.progress.at, &blockers, local) {
@@ -292,6 +292,7 @@ impl ReliableMulticast {
         let decides = active.rank(local) == 0;
         let (timeout, waited) = (synchrony.timeout, cx.now.since(active.progress.at));
         if waited >= if decides { timeout } else { timeout * 2 } {
+            blockers.retain(|m| !active.is_receiving_from(*m, cx));
             cx.raise(Dir::Up, FlushEvent::ViewBlockedBy(blockers));
         }
         match active.step {
