@@ -401,8 +401,7 @@ fn sender_that_is_heard_on_its_connection_is_not_suspected() {
     for receiver in ["A", "E"] {
         let mut c = group(1, &plan, &HEALTHY);
         for kind in ["MSG", "XMIT_RSP"] {
-            let (from, to) = (c.host("B"), c.host(receiver));
-            let pattern = Pattern { from, to, ..Pattern::of_kind("NAKACK2", kind) };
+            let pattern = Pattern { to: c.host(receiver), ..Pattern::of_kind("NAKACK2", kind) };
             c.add_rule(Rule::new(pattern, Action::Drop, None));
         }
         let sent = [multicast(&mut c, "B")].into();
