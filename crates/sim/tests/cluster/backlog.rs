@@ -400,10 +400,11 @@ fn sender_that_is_heard_on_its_connection_is_not_suspected() {
     let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
     for receiver in ["A", "E"] {
         let mut c = group(1, &plan, &HEALTHY);
-        for kind in ["MSG", "XMIT_RSP"] {
-            let pattern = Pattern { to: c.host(receiver), ..Pattern::of_kind("NAKACK2", kind) };
-            c.add_rule(Rule::new(pattern, Action::Drop, None));
-        }
+        let host = c.host(receiver);
+        let multicasts = Pattern { to: host, ..Pattern::of_kind("NAKACK2", "MSG") };
+        let requests = Pattern { from: host, ..Pattern::of_kind("NAKACK2", "XMIT_REQ") };
+        c.add_rule(Rule::new(multicasts, Action::Drop, None));
+        c.add_rule(Rule::new(requests, Action::Drop, None));
         let sent = [multicast(&mut c, "B")].into();
         c.start("F");
         c.run_for(12 * SECOND);
