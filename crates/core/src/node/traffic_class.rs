@@ -2,12 +2,12 @@
 
 use crate::protocols::reliable::connection_id;
 use crate::types::capabilities::is_rgroups;
-use crate::wire::{Address, Extension, ProtId};
+use crate::wire::header::GmsKind;
+use crate::wire::{Address, Extension, Header, ProtId};
 use crate::{Message, Priority, Uuid};
 
-/// The protocols whose reliable unicasts carry digests, or confirm earlier multicasts.
-const REFER_TO_MULTICASTS: [ProtId; 4] =
-    [ProtId::GMS, ProtId::STATE_TRANSFER, ProtId::STATE, ProtId::STATE_SOCK];
+/// The protocols whose reliable unicasts carry the digests of a state transfer.
+const STATE_PROTOCOLS: [ProtId; 3] = [ProtId::STATE_TRANSFER, ProtId::STATE, ProtId::STATE_SOCK];
 
 /// How a [`WriteQueue`](super::WriteQueue) schedules a frame. Frames of one class keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ impl TrafficClass {
                 _ => Self::Ordered,
             };
         }
-        if REFER_TO_MULTICASTS.iter().any(|id| message.headers.get(*id).is_some()) {
+        if refers_to_multicasts(message) {
             return Self::OrderedUnicast;
         }
         Self::of_unicasts_to(dest)
@@ -80,5 +80,30 @@ impl TrafficClass {
     /// Returns whether the application's messages can have this class.
     pub(super) fn carries_application_data(self) -> bool {
         matches!(self, Self::Unicast | Self::Ordered | Self::OrderedUnicast)
+    }
+}
+
+/// Returns whether a reliable unicast must follow earlier multicasts, because it carries a digest or confirms
+/// them. All later unicasts then wait for those multicasts too.
+fn refers_to_multicasts(message: &Message) -> bool {
+    let Some(Header::Gms(header)) = message.headers.get(ProtId::GMS) else {
+        return STATE_PROTOCOLS.iter().any(|id| message.headers.get(*id).is_some());
+    };
+    match header.kind {
+        GmsKind::View
+        | GmsKind::ViewAck
+        | GmsKind::GetCurrentView
+        | GmsKind::MergeReq
+        | GmsKind::CancelMerge => false,
+        // Those of a merge cause no request for a retransmission. The others are receipts.
+        GmsKind::GetDigestReq | GmsKind::GetDigestRsp => header.merge_id.is_none(),
+        GmsKind::MergeRsp => !header.merge_rejected,
+        GmsKind::JoinReq
+        | GmsKind::JoinReqWithState
+        | GmsKind::JoinRsp
+        | GmsKind::LeaveReq
+        | GmsKind::LeaveRsp
+        | GmsKind::InstallMergeView
+        | GmsKind::InstallDigest => true,
     }
 }

@@ -250,6 +250,28 @@ fn leave_that_follows_a_join_behind_a_backlog_is_confirmed() {
     assert!(events.any(|event| matches!(event, EventKind::Left { confirmed: true })));
 }
 
+/// The view and its acknowledgement share a sequence with the application's unicasts. With view synchrony, so do
+/// the messages of the merges that a lagging member causes.
+#[test]
+fn unicasts_overtake_a_backlog_during_a_view_change() {
+    for (stack, plan) in stacks() {
+        for (from, to) in [("A", "E"), ("E", "A")] {
+            let mut c = group_on_ethernet(&plan, &HEALTHY);
+            c.set_links(slow_link(4));
+            queue_backlog(&mut c, &[from]);
+            c.start("F");
+            for round in 0..8 {
+                c.run_for(SECOND / 2);
+                let unicast = c.send(from, &Outgoing::new(Some(to), 100)).expect("it is running");
+                let has_arrived = c.run_until(SECOND, |c| delivered(c, to).contains(&unicast));
+                // With total order, the backlog of E consists of unicasts to the sequencer.
+                let is_forwarded = from == "E" && plan.find("SEQUENCER").is_some();
+                assert!(has_arrived || is_forwarded, "{stack}, {from} to {to}, round {round}");
+            }
+        }
+    }
+}
+
 /// The coordinator does not wait for E, so it would not repeat the view, whose multicast is behind the backlog.
 #[test]
 fn view_overtakes_a_backlog_to_an_overdue_member() {
