@@ -166,6 +166,8 @@ fn lacks_common_start(
 /// Returns whether `joiner` has suspected `s` by `until`, without ever having heard from it. It then lacks
 /// everything before the start of a later joiner.
 fn has_never_heard(h: &History, joiner: Incarnation, s: Uuid, until: Time) -> bool {
+    // The member measures the silence with its own clock.
+    const DRIFT: Duration = Duration::from_millis(10);
     let Some((first_view, _)) = h.views_of(joiner).first().cloned() else { return false };
     let joined_at = h.entries[first_view].at;
     h.entries_of(joiner).any(|(_, entry)| match entry.event {
@@ -173,7 +175,7 @@ fn has_never_heard(h: &History, joiner: Incarnation, s: Uuid, until: Time) -> bo
             member,
             why: Evidence::Silence(silence),
             ..
-        }) => member == s && entry.at <= until && entry.at <= joined_at + silence,
+        }) => member == s && entry.at <= until && entry.at <= joined_at + silence + DRIFT,
         _ => false,
     })
 }
