@@ -63,6 +63,8 @@ pub enum SimMark {
     ViewMeetsSlowReconnection,
     /// A removed member has never reached a survivor, which therefore lacks the start of a later joiner.
     JoinerNeverReached,
+    /// A member leaves without its queued multicasts, behind which a new member has started.
+    BacklogAbandonedAfterStart,
     /// A missed map change justifies a `FlushIncomplete`.
     TailDiffersInMapChange,
     /// A missed RPC justifies a `FlushIncomplete`.

@@ -224,13 +224,31 @@ fn no_resurrection(
         SimMark::LateViewIsNoExclusion.reach_if(returns);
         let Some(excluded) = excluded else { continue };
         tally::checked(Invariant::NoResurrection, 1);
-        if let Some((_, v)) = views[excluded..].iter().find(|(_, v)| v.contains(departed)) {
+        let Some((i, v)) = views[excluded..].iter().find(|(_, v)| v.contains(departed)) else {
+            continue;
+        };
+        // A member that was excluded while it was alive may respond to a merge, and depart before its view.
+        let was_excluded_alive = !views[excluded - 1].1.contains(departed);
+        if !(was_excluded_alive && merge_began_before(h, v, *i, end)) {
             let (p, q) = (h.name(other), h.name(incarnation));
             let text = format!("{p} had departed, but {q} installed {}", transcript::view(v, h));
             return Some(Violation::new(Invariant::NoResurrection, text));
         }
     }
     None
+}
+
+/// Returns whether `view`, which a member installed at the index `installed`, results from a merge that began before
+/// the index `end`.
+fn merge_began_before(h: &History, view: &View, installed: usize, end: usize) -> bool {
+    let Some(leader) = h.incarnation_of(view.id.creator).filter(|_| view.is_merge()) else {
+        return false;
+    };
+    let installed = h.entries.first_installation(view.id).unwrap_or(installed);
+    let starts = h.entries_of(leader).take_while(|(i, _)| *i < installed).filter(|(_, entry)| {
+        matches!(entry.event, EventKind::Trace(Trace::Merge { step: "started" }))
+    });
+    starts.last().is_some_and(|(i, _)| i < end)
 }
 
 /// [`Invariant::ViewCause`]: after convergence, no member installs another view in the absence of
@@ -348,6 +366,24 @@ mod tests {
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, A, 5, A, &[A, B, C]);
         assert_eq!(found(&h), [Invariant::NoResurrection]);
+    }
+
+    #[test]
+    fn excluded_member_may_return_only_with_a_merge_that_began_before_its_departure() {
+        for departs_first in [false, true] {
+            let mut h = three_members_in_one_view();
+            install(&mut h, A, 4, A, &[A, B]);
+            let started = (A, EventKind::Trace(Trace::Merge { step: "started" }));
+            let died = (C, EventKind::Died { power_off: false });
+            for (member, event) in if departs_first { [died, started] } else { [started, died] } {
+                push(&mut h, member, event);
+            }
+            install(&mut h, A, 5, A, &[A]);
+            let mut merged = view(6, A, &[A, C]);
+            merged.subgroups = vec![view(5, A, &[A]), view(3, A, &[C])].into();
+            push(&mut h, A, EventKind::View(Arc::new(merged)));
+            assert_eq!(found(&h).contains(&Invariant::NoResurrection), departs_first);
+        }
     }
 
     #[test]

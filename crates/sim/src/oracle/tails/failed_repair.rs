@@ -155,12 +155,37 @@ fn lacks_common_start(
     let none_reached_a_joiner = || {
         let joined = |q: Incarnation| h.views_of(q).first().map(|(i, _)| *i);
         let mut earlier = incarnations.iter().filter(|q| joined(**q) < joined(p.incarnation));
-        earlier.any(|q| incomplete.of.iter().all(|s| has_never_heard(h, *q, *s, incomplete.at)))
+        let is_unreached = |q: &Incarnation| {
+            incomplete.of.iter().all(|s| has_never_heard(h, *q, *s, incomplete.at))
+        };
+        !incomplete.of.is_empty() && earlier.any(is_unreached)
+    };
+    let all_abandoned_a_backlog = || {
+        let has_abandoned = |s: &Uuid| abandoned_backlog(h, *s, incarnations);
+        !incomplete.of.is_empty() && incomplete.of.iter().all(has_abandoned)
     };
     incarnations.iter().any(|q| {
         missed_a_merge(h, *q, p, incomplete) || skipped_previous_view(h, *q, p, incomplete)
     }) || may_fail && (all_had_excluded() || incomplete.of.iter().any(lost_in_partition))
         || SimMark::JoinerNeverReached.reach_if(none_reached_a_joiner())
+        || SimMark::BacklogAbandonedAfterStart.reach_if(all_abandoned_a_backlog())
+}
+
+/// Returns whether `s` has left without sending its queued messages, shortly after one of the `survivors` joined or
+/// merged. The start of that survivor can then lie beyond everything that the others have.
+fn abandoned_backlog(h: &History, s: Uuid, survivors: &[Incarnation]) -> bool {
+    let Some(sender) = h.incarnation_of(s) else { return false };
+    let mut entries = h.entries_of(sender).map(|(_, entry)| entry);
+    let Some(gave_up) = entries.find(|entry| matches!(entry.event, EventKind::Undelivered(_)))
+    else {
+        return false;
+    };
+    survivors.iter().any(|q| {
+        h.views_of(*q).iter().enumerate().any(|(n, (i, view))| {
+            let is_start = n == 0 || view.is_merge() && !view.from_same_view(h.id(*q), s);
+            is_start && view.contains(s) && h.entries[*i].at + LONGEST_WAIT >= gave_up.at
+        })
+    })
 }
 
 /// Returns whether `joiner` has suspected `s` by `until`, without ever having heard from it. It then lacks
