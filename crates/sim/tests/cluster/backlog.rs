@@ -463,14 +463,17 @@ fn random_changes_on_a_starved_link_lose_no_message_of_a_survivor() {
         let stacks = stacks();
         let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
         let ordered = plan.find("SEQUENCER").is_some();
-        // At lower rates, the queue of the link can delay a joiner's handshake until it times out.
-        let rate = rng.between(40_000, 70_000);
+        let rate = rng.between(STARVED_RATE, 70_000);
         let slow = *rng.pick(&HEALTHY).expect("there are members");
         let senders = *rng.pick(&[&["A"][..], &["B"], &HEALTHY]).expect("there are senders");
         let changes = shuffled_changes(&mut rng);
 
         let mut case = format!("seed {seed}, {stack}, {rate} B/s to {slow}, senders {senders:?}");
-        let plan = plan.clone().with("GMS", "view_synchrony", "true");
+        let mut plan = plan.clone().with("GMS", "view_synchrony", "true");
+        if plan.find("TCP").is_some() {
+            // A member with a cluster key allows this time for TLS, which the simulator lacks.
+            plan = plan.with("TCP", "peer_addr_read_timeout", "5000");
+        }
         let mut c = group_on_ethernet(&plan, &["A", "B", "D", "E"]);
         limit_links_to(&mut c, slow, rate);
         let sent = queue_backlog(&mut c, senders);
@@ -580,6 +583,30 @@ fn merge_keeps_a_live_member_whose_response_is_late() {
         assert!(c.run_until(60 * SECOND, has_merged), "seed {seed}: no merge");
         c.run_for(SECOND);
         assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}: {:?}", c.view("A"));
+    }
+}
+
+/// E still reports its previous view, so it looks like a subgroup of its own, and is too busy to merge.
+#[test]
+fn merge_does_not_leave_out_a_member_whose_view_is_pending() {
+    for (stack, plan) in ordered_stacks() {
+        for seed in 1..=3 {
+            let mut c = group(seed, &plan, &["C", "D", "A", "B", "E", "F"]);
+            let side = ["A", "B", "E", "F"];
+            c.partition(&[&["C", "D"], &side]);
+            let is_split = |c: &Cluster| share_a_view(c, &side) && share_a_view(c, &["C", "D"]);
+            assert!(c.run_until(90 * SECOND, is_split), "seed {seed}: no partition");
+            let commits =
+                Pattern { to: c.host("E"), ..Pattern::of_kind("NAKACK2", "RepairCommit") };
+            c.add_rule(Rule::new(commits, Action::Drop, None));
+            c.leave("F");
+            c.run_for(2 * SECOND);
+            c.heal();
+            c.run_for(7 * SECOND);
+            c.clear_rules();
+            assert_all_delivered(&mut c, &BTreeSet::new(), &format!("{stack}, seed {seed}"));
+            assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
+        }
     }
 }
 

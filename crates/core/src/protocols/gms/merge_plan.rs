@@ -72,6 +72,16 @@ pub(super) fn leader(partitions: &[Partition]) -> Option<Uuid> {
     leader.or_else(|| partitions.iter().map(|p| p.representative).min())
 }
 
+/// Returns the representatives of the partitions that may merely lag behind another one, whose newer view
+/// contains all their members.
+pub(super) fn lagging(partitions: &[Partition]) -> Vec<Uuid> {
+    let follows = |p: &Partition, newer: &View| {
+        p.view.id.id < newer.id.id && p.members.iter().all(|m| newer.contains(*m))
+    };
+    let lagging = partitions.iter().filter(|p| partitions.iter().any(|q| follows(p, &q.view)));
+    lagging.map(|p| p.representative).collect()
+}
+
 /// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge
 /// must be cancelled.
 ///

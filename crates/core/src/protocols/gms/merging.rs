@@ -54,6 +54,8 @@ pub(super) struct MergeLeader {
     responses: VecMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
     requested: Vec<Uuid>,
+    /// The representatives that may merely [lag](merge_plan::lagging) behind another partition.
+    lagging: Vec<Uuid>,
     /// The deadline for the responses.
     until: Time,
 }
@@ -139,6 +141,7 @@ impl Gms {
             awaited: representatives.clone().collect(),
             responses: VecMap::new(),
             requested: representatives.filter(|s| *s != local).collect(),
+            lagging: merge_plan::lagging(partitions),
             until: cx.now + self.config.merge_timeout,
         };
         self.contribute(id, local, &own, Some(lead), cx);
@@ -188,6 +191,11 @@ impl Gms {
         let response = payload::read_merge_data(&msg.body).filter(|(v, _)| v.contains(src));
         if response.is_none() && !rejected {
             cx.drop_from_peer(DropReason::Malformed, Some(src));
+        }
+        // A member rejects merges while its view is pending. A merged view without it would exclude it.
+        let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
+        if rejected && lead.is_some_and(|l| l.awaited.contains(&src) && l.lagging.contains(&src)) {
+            return self.cancel_merge(cx);
         }
         self.record_merge_response(src, response.filter(|_| !rejected), cx);
     }
