@@ -72,14 +72,13 @@ pub(super) fn leader(partitions: &[Partition]) -> Option<Uuid> {
     leader.or_else(|| partitions.iter().map(|p| p.representative).min())
 }
 
-/// Returns the representatives of the partitions that may merely lag behind another one, whose newer view
-/// contains all their members.
-pub(super) fn lagging(partitions: &[Partition]) -> Vec<Uuid> {
-    let follows = |p: &Partition, newer: &View| {
-        p.view.id.id < newer.id.id && p.members.iter().all(|m| newer.contains(*m))
+/// Returns the representatives that may merely lag behind, because a newer view contains them. Each comes with
+/// the id of the view that it has reported.
+pub(super) fn lagging(partitions: &[Partition]) -> VecMap<Uuid, ViewId> {
+    let is_lagging = |p: &&Partition| {
+        partitions.iter().any(|q| p.view.id.id < q.view.id.id && q.view.contains(p.representative))
     };
-    let lagging = partitions.iter().filter(|p| partitions.iter().any(|q| follows(p, &q.view)));
-    lagging.map(|p| p.representative).collect()
+    partitions.iter().filter(is_lagging).map(|p| (p.representative, p.view.id)).collect()
 }
 
 /// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge

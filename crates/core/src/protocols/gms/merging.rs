@@ -55,7 +55,7 @@ pub(super) struct MergeLeader {
     /// The representatives that were sent a request. Excludes the leader.
     requested: Vec<Uuid>,
     /// The representatives that may merely [lag](merge_plan::lagging) behind another partition.
-    lagging: Vec<Uuid>,
+    lagging: VecMap<Uuid, ViewId>,
     /// The deadline for the responses.
     until: Time,
 }
@@ -192,9 +192,13 @@ impl Gms {
         if response.is_none() && !rejected {
             cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        // A member rejects merges while its view is pending. A merged view without it would exclude it.
+        // A lagging member that is busy or has installed another view is catching up. The merged view would
+        // exclude it, or separate it from its own subgroup.
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
-        if rejected && lead.is_some_and(|l| l.awaited.contains(&src) && l.lagging.contains(&src)) {
+        if let Some(lead) = lead.filter(|lead| lead.awaited.contains(&src))
+            && let Some(reported) = lead.lagging.get(&src)
+            && (rejected || response.as_ref().is_some_and(|(view, _)| view.id != *reported))
+        {
             return self.cancel_merge(cx);
         }
         self.record_merge_response(src, response.filter(|_| !rejected), cx);
