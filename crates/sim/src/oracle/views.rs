@@ -3,12 +3,12 @@
 //! Merges are followed through `Trace::Merge`, which has the step "started" at the merge leader and
 //! "asked" at a member that contributes its subgroup.
 
-use super::{Invariant, Violation, is_after, tally};
+use super::{Exemption, Invariant, Violation, is_after, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, Phase};
 use crate::marks::SimMark;
 use crate::transcript;
-use rgroups_core::{Trace, Uuid, VecMap, View, ViewId};
+use rgroups_core::{Time, Trace, Uuid, VecMap, View, ViewId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -223,13 +223,20 @@ fn no_resurrection(
         });
         SimMark::LateViewIsNoExclusion.reach_if(returns);
         let Some(excluded) = excluded else { continue };
-        tally::checked(Invariant::NoResurrection, 1);
-        let Some((i, v)) = views[excluded..].iter().find(|(_, v)| v.contains(departed)) else {
-            continue;
-        };
+        let mut returns = (excluded + 1..views.len())
+            .filter(|n| views[*n].1.contains(departed) && !views[n - 1].1.contains(departed));
         // A member that was excluded while it was alive may respond to a merge, and depart before its view.
         let was_excluded_alive = !views[excluded - 1].1.contains(departed);
-        if !(was_excluded_alive && merge_began_before(h, v, *i, end)) {
+        let violation = returns.find(|n| {
+            let (i, v) = &views[*n];
+            let installed = h.entries.first_installation(v.id).unwrap_or(*i);
+            let began_before = merge_start(h, v, h.entries[installed].at).is_some_and(|i| i < end);
+            let exemption =
+                (was_excluded_alive && began_before).then_some(Exemption::UnresponsiveMember);
+            tally::violates(Invariant::NoResurrection, false, exemption)
+        });
+        tally::checked(Invariant::NoResurrection, 1);
+        if let Some((_, v)) = violation.map(|n| &views[n]) {
             let (p, q) = (h.name(other), h.name(incarnation));
             let text = format!("{p} had departed, but {q} installed {}", transcript::view(v, h));
             return Some(Violation::new(Invariant::NoResurrection, text));
@@ -238,17 +245,19 @@ fn no_resurrection(
     None
 }
 
-/// Returns whether `view`, which a member installed at the index `installed`, results from a merge that began before
-/// the index `end`.
-fn merge_began_before(h: &History, view: &View, installed: usize, end: usize) -> bool {
-    let Some(leader) = h.incarnation_of(view.id.creator).filter(|_| view.is_merge()) else {
-        return false;
-    };
-    let installed = h.entries.first_installation(view.id).unwrap_or(installed);
-    let starts = h.entries_of(leader).take_while(|(i, _)| *i < installed).filter(|(_, entry)| {
+/// If `view` is a merged view, returns the index at which the merge that created it started: the last one that a
+/// member of it started until `until`. If several leaders were merging, the result can be too late, which only
+/// narrows an exemption.
+pub(super) fn merge_start(h: &History, view: &View, until: Time) -> Option<usize> {
+    if !view.is_merge() {
+        return None;
+    }
+    let entries = h.entries.iter().enumerate().take_while(|(_, entry)| entry.at <= until);
+    let starts = entries.filter(|(_, entry)| {
         matches!(entry.event, EventKind::Trace(Trace::Merge { step: "started" }))
+            && entry.incarnation.is_some_and(|leader| view.contains(h.id(leader)))
     });
-    starts.last().is_some_and(|(i, _)| i < end)
+    starts.last().map(|(i, _)| i)
 }
 
 /// [`Invariant::ViewCause`]: after convergence, no member installs another view in the absence of

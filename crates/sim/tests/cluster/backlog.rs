@@ -418,10 +418,12 @@ fn view_does_not_wait_for_a_backlog_on_a_starved_link() {
 /// One frame can take longer than the timeout, while heartbeats overtake it. The simulator does not slice
 /// frames, so the messages are withheld instead.
 #[test]
-fn sender_that_is_heard_on_its_connection_is_not_suspected() {
-    let plan = StackPlan::tcp(transport_addresses(5)).with("GMS", "view_synchrony", "true");
-    for receiver in ["A", "E"] {
-        let mut c = group(1, &plan, &HEALTHY);
+fn sender_that_is_heard_is_not_suspected_for_its_missing_messages() {
+    let tcp = || StackPlan::tcp(transport_addresses(5));
+    for (plan, receiver) in
+        [(tcp(), "A"), (tcp(), "E"), (StackPlan::udp(), "A"), (StackPlan::udp(), "E")]
+    {
+        let mut c = group(1, &plan.with("GMS", "view_synchrony", "true"), &HEALTHY);
         let host = c.host(receiver);
         let multicasts = Pattern { to: host, ..Pattern::of_kind("NAKACK2", "MSG") };
         let requests = Pattern { from: host, ..Pattern::of_kind("NAKACK2", "XMIT_REQ") };
@@ -608,6 +610,33 @@ fn merge_does_not_leave_out_a_member_whose_view_is_pending() {
             assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
         }
     }
+}
+
+/// The merge request lists the members that A had when it reported its view.
+#[test]
+fn merge_does_not_leave_out_a_member_that_has_just_joined() {
+    let (_, plan) = &stacks()[0];
+    let mut races = 0;
+    for seed in 1..=6 {
+        let mut c = partitioned_group(seed, plan);
+        c.add_rule(Rule::new(Pattern::of_kind("GMS", "MERGE_REQ"), Action::Delay(SECOND), None));
+        c.heal();
+        let has_started = |c: &Cluster, name| {
+            events(c, name).any(|e| matches!(e, EventKind::Trace(Trace::Merge { step: "started" })))
+        };
+        assert!(c.run_until(60 * SECOND, |c| has_started(c, "A") || has_started(c, "C")));
+        c.start("F");
+        c.run_for(SECOND / 2);
+        // The leader admits nobody during its merge.
+        let Some(first_view) = c.view("F") else { continue };
+        races += 1;
+        let (coordinator, joiner) =
+            (first_view.coordinator(), first_view.members[first_view.members.len() - 1]);
+        assert!(c.run_until(30 * SECOND, |c| share_a_view(c, &["A", "B", "C", "D", "E", "F"])));
+        let merged = c.view("F").expect("F is running");
+        assert!(merged.from_same_view(coordinator, joiner), "seed {seed}: {merged:?}");
+    }
+    assert!(races > 0);
 }
 
 /// The link to the representative may have failed in one direction, so the other subgroup must not wait for ever.

@@ -72,13 +72,12 @@ pub(super) fn leader(partitions: &[Partition]) -> Option<Uuid> {
     leader.or_else(|| partitions.iter().map(|p| p.representative).min())
 }
 
-/// Returns the representatives that may merely lag behind, because a newer view contains them. Each comes with
-/// the id of the view that it has reported.
-pub(super) fn lagging(partitions: &[Partition]) -> VecMap<Uuid, ViewId> {
-    let is_lagging = |p: &&Partition| {
-        partitions.iter().any(|q| p.view.id.id < q.view.id.id && q.view.contains(p.representative))
-    };
-    partitions.iter().filter(is_lagging).map(|p| (p.representative, p.view.id)).collect()
+impl Partition {
+    /// Returns whether the representative may merely lag behind, because a newer view of `all` contains it.
+    pub(super) fn is_lagging(&self, all: &[Partition]) -> bool {
+        let mut newer = all.iter().filter(|other| other.view.id.id > self.view.id.id);
+        newer.any(|other| other.view.contains(self.representative))
+    }
 }
 
 /// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge
@@ -107,10 +106,7 @@ pub(super) fn combine(
     let has_survivors = |v: &View| v.members.iter().any(|m| members.contains(m));
     let partitions: Vec<&(View, Digest)> =
         responses.values().filter(|(v, _)| has_survivors(v)).collect();
-    // A member that lagged when it reported may have installed the same view as another partition since.
-    // Merging the two would separate members that have never lost contact.
-    let view_ids: BTreeSet<ViewId> = partitions.iter().map(|(v, _)| v.id).collect();
-    if partitions.len() < 2 || view_ids.len() < partitions.len() {
+    if partitions.len() < 2 {
         return None;
     }
     let number = partitions.iter().map(|(v, _)| v.id.id).max()?.max(above) + 1;
@@ -189,13 +185,6 @@ mod tests {
         let (v, _) = combine(id(1), &responses, 0, |m| m == id(3)).unwrap();
         assert_eq!((&v.members[..], v.subgroups.len()), (&ids(&[1, 2, 4])[..], 2));
         assert!(combine(id(1), &responses, 0, |m| m == id(3) || m == id(4)).is_none());
-    }
-
-    #[test]
-    fn partitions_with_the_same_view_are_not_merged() {
-        let of = |members: &[u64]| (View::new(5, id(1), ids(members)), Digest::default());
-        let responses = [(id(1), of(&[1, 2])), (id(3), of(&[3]))].into();
-        assert!(combine(id(1), &responses, 0, |_| false).is_none());
     }
 
     #[test]

@@ -17,11 +17,15 @@ use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
-    Cx, Digest, Dir, DiscoveryEvent, DropReason, Message, Query, StabilityEvent, Time, Trace, Uuid,
-    VecMap, View, ViewId,
+    Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Query, StabilityEvent,
+    Time, Trace, Uuid, VecMap, View, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+
+/// How many merges are cancelled per view because another partition has changed its view. Steady restarts
+/// there would otherwise keep the partitions apart.
+const MAX_OUTDATED_MERGES: u32 = 3;
 
 /// A merge in which this member participates.
 #[derive(Debug)]
@@ -54,8 +58,8 @@ pub(super) struct MergeLeader {
     responses: VecMap<Uuid, (View, Digest)>,
     /// The representatives that were sent a request. Excludes the leader.
     requested: Vec<Uuid>,
-    /// The representatives that may merely [lag](merge_plan::lagging) behind another partition.
-    lagging: VecMap<Uuid, ViewId>,
+    /// The partitions as their members had reported them.
+    partitions: Vec<Partition>,
     /// The deadline for the responses.
     until: Time,
 }
@@ -141,7 +145,7 @@ impl Gms {
             awaited: representatives.clone().collect(),
             responses: VecMap::new(),
             requested: representatives.filter(|s| *s != local).collect(),
-            lagging: merge_plan::lagging(partitions),
+            partitions: partitions.to_vec(),
             until: cx.now + self.config.merge_timeout,
         };
         self.contribute(id, local, &own, Some(lead), cx);
@@ -192,16 +196,33 @@ impl Gms {
         if response.is_none() && !rejected {
             cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        // A lagging member that is busy or has installed another view is catching up. The merged view would
-        // exclude it, or separate it from its own subgroup.
-        let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
-        if let Some(lead) = lead.filter(|lead| lead.awaited.contains(&src))
-            && let Some(reported) = lead.lagging.get(&src)
-            && (rejected || response.as_ref().is_some_and(|(view, _)| view.id != *reported))
-        {
-            return self.cancel_merge(cx);
+        let response = response.filter(|_| !rejected);
+        if self.must_start_again(src, response.as_ref().map(|(view, _)| view.id)) {
+            self.cancel_merge(cx);
+            // The other partitions reply with their views, which starts the next merge.
+            return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
-        self.record_merge_response(src, response.filter(|_| !rejected), cx);
+        self.record_merge_response(src, response, cx);
+    }
+
+    /// Returns whether the merge rests on an outdated report of `representative`, which has responded with `view`
+    /// or has rejected it. The merged view would separate members that have never lost contact.
+    fn must_start_again(&mut self, representative: Uuid, view: Option<ViewId>) -> bool {
+        let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
+        let Some(lead) = lead.filter(|lead| lead.awaited.contains(&representative)) else {
+            return false;
+        };
+        let reported = lead.partitions.iter().find(|p| p.representative == representative);
+        let Some(reported) = reported else { return false };
+        match view {
+            // It rejects merges while its view is pending, which ends in bounded time.
+            None => reported.is_lagging(&lead.partitions),
+            Some(id) if id != reported.view.id && self.outdated_merges < MAX_OUTDATED_MERGES => {
+                self.outdated_merges += 1;
+                true
+            }
+            Some(_) => false,
+        }
     }
 
     /// Records the contribution of a partition, or with `None` that it will not contribute.

@@ -243,6 +243,8 @@ pub struct Gms {
     excluded: Vec<Uuid>,
     /// The latest of them that this member has removed as suspects, or is about to, oldest first.
     removed_as_suspects: Vec<Uuid>,
+    /// The merges that this member has cancelled in this view, because a report was outdated.
+    outdated_merges: u32,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce

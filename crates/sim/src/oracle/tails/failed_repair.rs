@@ -10,6 +10,7 @@ use crate::marks::SimMark;
 use crate::network::Host;
 use crate::oracle::Exemption;
 use crate::oracle::faults::{FaultKind, Faults, LinkOutage};
+use crate::oracle::views::merge_start;
 use rgroups_core::types::capabilities;
 use rgroups_core::{Duration, Evidence, OpResult, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeSet;
@@ -91,7 +92,8 @@ fn followed_another_view(
             && run.h.entries[q.at].at >= incomplete.since + MIN_REPORT_WAIT
     };
     // A merge that a partition interrupts may proceed without another coordinator.
-    let start = merge_start(run.h, &p.to, incomplete.since).unwrap_or(incomplete.since);
+    let start = merge_start(run.h, &p.to, incomplete.since)
+        .map_or(incomplete.since, |i| run.h.entries[i].at);
     run.transitions.iter().any(still_merging)
         || (incarnations.iter().copied().chain(joined_by_skipped_merge(run, p)))
             .any(|q| was_in_competing_view(run.h, &run.faults, q, p, incomplete, start))
@@ -171,19 +173,28 @@ fn lacks_common_start(
         || SimMark::BacklogAbandonedAfterStart.reach_if(all_abandoned_a_backlog())
 }
 
-/// Returns whether `s` has left without sending its queued messages, shortly after one of the `survivors` joined or
-/// merged. The start of that survivor can then lie beyond everything that the others have.
+/// Returns whether `s` has given up on a multicast that no survivor has, and one of the `survivors` has joined or merged
+/// since it was sent. The start of that survivor can then lie beyond everything that the others have.
 fn abandoned_backlog(h: &History, s: Uuid, survivors: &[Incarnation]) -> bool {
     let Some(sender) = h.incarnation_of(s) else { return false };
-    let mut entries = h.entries_of(sender).map(|(_, entry)| entry);
-    let Some(gave_up) = entries.find(|entry| matches!(entry.event, EventKind::Undelivered(_)))
-    else {
-        return false;
+    let entries = || h.entries_of(sender);
+    let gave_up = entries().find(|(_, entry)| matches!(entry.event, EventKind::Undelivered(_)));
+    let Some((_, gave_up)) = gave_up else { return false };
+    let is_delivered = |m: MessageId| {
+        survivors.iter().flat_map(|q| h.entries_of(*q)).any(
+            |(_, entry)| matches!(entry.event, EventKind::Delivered { message, .. } if message == m),
+        )
     };
+    let is_abandoned = |m: MessageId| h.message(m).to.is_none() && !is_delivered(m);
+    let first_abandoned = entries().find(|(_, entry)| {
+        let is_recent = entry.at + LONGEST_WAIT >= gave_up.at;
+        matches!(entry.event, EventKind::Sent(m) if is_recent && is_abandoned(m))
+    });
+    let Some((sent, _)) = first_abandoned else { return false };
     survivors.iter().any(|q| {
         h.views_of(*q).iter().enumerate().any(|(n, (i, view))| {
             let is_start = n == 0 || view.is_merge() && !view.from_same_view(h.id(*q), s);
-            is_start && view.contains(s) && h.entries[*i].at + LONGEST_WAIT >= gave_up.at
+            is_start && view.contains(s) && *i > sent
         })
     })
 }
@@ -314,20 +325,6 @@ fn was_in_competing_view(
                 installed_at <= incomplete.at + LONGEST_WAIT && end_of(i) >= incomplete.since;
             current && (!v.contains(local) || is_competing(v.id) && is_partitioned(installed_at))
         })
-}
-
-/// If `view` is a merged view, returns when the merge that created it started: the last one that a
-/// member of it started before any member waited for the view, at `first_wait`. If several
-/// leaders were merging, the result can be too late, which only narrows the exemption.
-fn merge_start(h: &History, view: &View, first_wait: Time) -> Option<Time> {
-    if !view.is_merge() {
-        return None;
-    }
-    let starts = h.entries.iter().take_while(|entry| entry.at <= first_wait).filter(|entry| {
-        matches!(entry.event, EventKind::Trace(Trace::Merge { step: "started" }))
-            && entry.incarnation.is_some_and(|leader| view.contains(h.id(leader)))
-    });
-    starts.last().map(|entry| entry.at)
 }
 
 /// Returns whether the survivor `q` was still in a view from before a merge that united it with

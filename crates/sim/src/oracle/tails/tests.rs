@@ -18,7 +18,7 @@ use crate::history::EventKind;
 use crate::network::Host;
 use crate::oracle::Invariant;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Time, Trace, View};
+use rgroups_core::{Evidence, Time, Trace, View};
 use std::sync::Arc;
 
 /// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
@@ -134,6 +134,27 @@ fn both_report_incomplete(happens: impl FnOnce(&mut History)) -> Vec<Violation> 
 #[test]
 fn flush_incomplete_without_faults_violates_tail_agreement() {
     assert_eq!(names(&both_report_incomplete(|_| {})), [Invariant::TailAgreement]);
+}
+
+#[test]
+fn incomplete_close_justifies_no_flush_incomplete_without_a_late_start() {
+    for to in [None, Some(B)] {
+        let abandons = |h: &mut History| {
+            send(h, A, to);
+            push(h, A, EventKind::Undelivered(vec![id(B)]));
+        };
+        assert_eq!(both_report_incomplete(abandons).len(), 2);
+    }
+}
+
+#[test]
+fn silence_justifies_no_flush_incomplete_if_the_sender_was_heard() {
+    let falls_silent = |h: &mut History| {
+        let why = Evidence::Silence(RECOVERY);
+        let suspicion = Trace::UnverifiedSuspicion { member: id(A), by: id(B), why };
+        push_at(h, now(h) + RECOVERY * 2, Some(B), EventKind::Trace(suspicion));
+    };
+    assert_eq!(both_report_incomplete(falls_silent).len(), 2);
 }
 
 #[test]

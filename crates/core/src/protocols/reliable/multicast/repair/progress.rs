@@ -111,12 +111,11 @@ impl ActiveRepair {
         awaited.map(|(m, _)| *m)
     }
 
-    /// Returns whether missing messages of `sender` are probably on their way. On a slow connection, one frame can
-    /// take longer than the timeout. Heartbeats overtake it, and a connection carries them only to members.
+    /// Returns whether missing messages of `sender` are probably on their way. On a slow link, one frame or the
+    /// sender's turn among others can take longer than the timeout. Its heartbeats do not wait for either.
     pub(super) fn is_receiving_from(&self, sender: Uuid, cx: &Cx<'_>) -> bool {
         let is_recent = |at: Time| cx.running_time().since(at) < self.timeout();
-        cx.has_connections()
-            && self.awaited_senders().any(|m| m == sender)
+        self.awaited_senders().any(|m| m == sender)
             && cx.ask_below(|reply| Query::LastSeen(sender, reply)).is_some_and(is_recent)
     }
 
