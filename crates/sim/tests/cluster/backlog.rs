@@ -615,7 +615,13 @@ fn merge_does_not_leave_out_a_member_whose_view_is_pending() {
 /// The merge request lists the members that A had when it reported its view.
 #[test]
 fn merge_does_not_leave_out_a_member_that_has_just_joined() {
-    let (_, plan) = &stacks()[0];
+    // With the default intervals, only the leader's announcement starts the next merge soon.
+    for plan in [StackPlan::udp(), StackPlan::tcp(transport_addresses(7))] {
+        assert_joiner_is_merged_with_its_subgroup(&plan);
+    }
+}
+
+fn assert_joiner_is_merged_with_its_subgroup(plan: &StackPlan) {
     let mut races = 0;
     for seed in 1..=6 {
         let mut c = partitioned_group(seed, plan);
@@ -632,7 +638,8 @@ fn merge_does_not_leave_out_a_member_that_has_just_joined() {
         races += 1;
         let (coordinator, joiner) =
             (first_view.coordinator(), first_view.members[first_view.members.len() - 1]);
-        assert!(c.run_until(30 * SECOND, |c| share_a_view(c, &["A", "B", "C", "D", "E", "F"])));
+        let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E", "F"]);
+        assert!(c.run_until(8 * SECOND, has_merged), "seed {seed}");
         let merged = c.view("F").expect("F is running");
         assert!(merged.from_same_view(coordinator, joiner), "seed {seed}: {merged:?}");
     }

@@ -3,6 +3,7 @@
 
 use super::admissions::Admissions;
 use super::ancestry::{Descent, read_origin};
+use super::outdated_reports::OutdatedReports;
 use super::payload::{DeltaError, ViewAnnouncement};
 use super::slow_responders::SlowResponders;
 use super::unrepaired::report_unrepaired_tails;
@@ -204,7 +205,7 @@ impl Gms {
         self.merge_backoff.on_view(view);
         self.slow_responders = SlowResponders::default();
         self.view_retransmitted = false;
-        self.outdated_merges = 0;
+        self.outdated_reports = OutdatedReports::default();
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
         self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));

@@ -106,7 +106,10 @@ pub(super) fn combine(
     let has_survivors = |v: &View| v.members.iter().any(|m| members.contains(m));
     let partitions: Vec<&(View, Digest)> =
         responses.values().filter(|(v, _)| has_survivors(v)).collect();
-    if partitions.len() < 2 {
+    // A member that lagged when it reported may have installed the same view as another partition since.
+    // Merging the two would separate members that have never lost contact.
+    let view_ids: BTreeSet<ViewId> = partitions.iter().map(|(v, _)| v.id).collect();
+    if partitions.len() < 2 || view_ids.len() < partitions.len() {
         return None;
     }
     let number = partitions.iter().map(|(v, _)| v.id.id).max()?.max(above) + 1;
@@ -185,6 +188,13 @@ mod tests {
         let (v, _) = combine(id(1), &responses, 0, |m| m == id(3)).unwrap();
         assert_eq!((&v.members[..], v.subgroups.len()), (&ids(&[1, 2, 4])[..], 2));
         assert!(combine(id(1), &responses, 0, |m| m == id(3) || m == id(4)).is_none());
+    }
+
+    #[test]
+    fn partitions_with_the_same_view_are_not_merged() {
+        let of = |members: &[u64]| (View::new(5, id(1), ids(members)), Digest::default());
+        let responses = [(id(1), of(&[1, 2])), (id(3), of(&[3]))].into();
+        assert!(combine(id(1), &responses, 0, |_| false).is_none());
     }
 
     #[test]

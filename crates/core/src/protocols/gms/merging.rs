@@ -23,10 +23,6 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// How many merges are cancelled per view because another partition has changed its view. Steady restarts
-/// there would otherwise keep the partitions apart.
-const MAX_OUTDATED_MERGES: u32 = 3;
-
 /// A merge in which this member participates.
 #[derive(Debug)]
 pub(super) struct MergeState {
@@ -56,12 +52,17 @@ impl MergeState {
 pub(super) struct MergeLeader {
     awaited: BTreeSet<Uuid>,
     responses: VecMap<Uuid, (View, Digest)>,
-    /// The representatives that were sent a request. Excludes the leader.
-    requested: Vec<Uuid>,
     /// The partitions as their members had reported them.
     partitions: Vec<Partition>,
     /// The deadline for the responses.
     until: Time,
+}
+
+impl MergeLeader {
+    /// Returns the representatives that the `local` member has sent a request.
+    fn requested(&self, local: Uuid) -> impl Iterator<Item = Uuid> {
+        self.partitions.iter().map(|p| p.representative).filter(move |m| *m != local)
+    }
 }
 
 impl Gms {
@@ -140,11 +141,9 @@ impl Gms {
                 cx.send_down(payload::merge_request(p.representative, &id, local, members));
             }
         }
-        let representatives = partitions.iter().map(|p| p.representative);
         let lead = MergeLeader {
-            awaited: representatives.clone().collect(),
+            awaited: partitions.iter().map(|p| p.representative).collect(),
             responses: VecMap::new(),
-            requested: representatives.filter(|s| *s != local).collect(),
             partitions: partitions.to_vec(),
             until: cx.now + self.config.merge_timeout,
         };
@@ -197,7 +196,8 @@ impl Gms {
             cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
         let response = response.filter(|_| !rejected);
-        if self.must_start_again(src, response.as_ref().map(|(view, _)| view.id)) {
+        let view = response.as_ref().map(|(view, _)| view.id);
+        if (rejected || view.is_some()) && self.must_start_again(src, view) {
             self.cancel_merge(cx);
             // The other partitions reply with their views, which starts the next merge.
             return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
@@ -206,22 +206,16 @@ impl Gms {
     }
 
     /// Returns whether the merge rests on an outdated report of `representative`, which has responded with `view`
-    /// or has rejected it. The merged view would separate members that have never lost contact.
+    /// or has rejected it.
     fn must_start_again(&mut self, representative: Uuid, view: Option<ViewId>) -> bool {
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
         let Some(lead) = lead.filter(|lead| lead.awaited.contains(&representative)) else {
             return false;
         };
-        let reported = lead.partitions.iter().find(|p| p.representative == representative);
-        let Some(reported) = reported else { return false };
+        let outdated = &mut self.outdated_reports;
         match view {
-            // It rejects merges while its view is pending, which ends in bounded time.
-            None => reported.is_lagging(&lead.partitions),
-            Some(id) if id != reported.view.id && self.outdated_merges < MAX_OUTDATED_MERGES => {
-                self.outdated_merges += 1;
-                true
-            }
-            Some(_) => false,
+            Some(view) => outdated.cancels_on_response(&lead.partitions, representative, view),
+            None => outdated.cancels_on_rejection(&lead.partitions, representative),
         }
     }
 
@@ -260,16 +254,16 @@ impl Gms {
         let is_departing = |m| self.requests.is_departing(m);
         let result = merge_plan::combine(local, &lead.responses, self.highest_id, is_departing);
         let Some((view, digest)) = result else { return self.cancel_merge(cx) };
-        for m in &lead.requested {
-            let (id, responded) = (&merging.id, lead.responses.contains_key(m));
-            let takes_part = responded && view.contains(*m);
+        for m in lead.requested(local) {
+            let (id, responded) = (&merging.id, lead.responses.contains_key(&m));
+            let takes_part = responded && view.contains(m);
             self.counters.merge_digests += u64::from(takes_part);
             if takes_part {
-                share_addresses([*m], &view, cx);
+                share_addresses([m], &view, cx);
             }
             cx.send_down(match takes_part {
-                true => payload::merge_installation(*m, id, &view, &digest),
-                false => payload::merge_cancellation(*m, id),
+                true => payload::merge_installation(m, id, &view, &digest),
+                false => payload::merge_cancellation(m, id),
             });
         }
         self.install_merged(view, digest, cx);
@@ -280,8 +274,9 @@ impl Gms {
         let Some(merging) = self.merging.take() else { return };
         cx.disarm(MERGE);
         cx.trace(|| Trace::Merge { step: "cancelled" });
-        for m in merging.lead.iter().flat_map(|l| &l.requested) {
-            cx.send_down(payload::merge_cancellation(*m, &merging.id));
+        let local = cx.local();
+        for m in merging.lead.iter().flat_map(|lead| lead.requested(local)) {
+            cx.send_down(payload::merge_cancellation(m, &merging.id));
         }
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
     }

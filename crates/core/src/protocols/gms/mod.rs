@@ -41,6 +41,7 @@ mod member;
 mod merge_plan;
 mod merge_probes;
 mod merging;
+mod outdated_reports;
 mod payload;
 mod pending;
 mod requests;
@@ -243,8 +244,7 @@ pub struct Gms {
     excluded: Vec<Uuid>,
     /// The latest of them that this member has removed as suspects, or is about to, oldest first.
     removed_as_suspects: Vec<Uuid>,
-    /// The merges that this member has cancelled in this view, because a report was outdated.
-    outdated_merges: u32,
+    outdated_reports: outdated_reports::OutdatedReports,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce

@@ -295,3 +295,48 @@ fn known_merged_view_is_not_retransmitted() {
     let sent = c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into()));
     assert_eq!(sent.count(), 1);
 }
+
+/// Member 1 leads merges of its view, of member 3, and of member 2, which has reported an older view. Member 2
+/// gives `response` to each. Returns how many are cancelled before one succeeds, up to 200.
+fn count_cancelled_merges(response: impl Fn(&MergeId) -> crate::Message) -> usize {
+    let mut c = split(3, &[3]);
+    c.blocked_links.clear();
+    let reports = [(id(2), View::clone(&view(1, &[2]))), (id(3), View::clone(&c.view(3)))];
+    for cancelled in 0..200 {
+        let (views, announced) = (reports.clone().into(), Default::default());
+        c.at(1).event_up(Event::Membership(MembershipEvent::MergeViews { views, announced }));
+        let mut merge = None;
+        c.settle_losing(|_, to, m| match m.headers.get(ProtId::GMS) {
+            Some(Header::Gms(h)) if h.kind == GmsKind::MergeReq && to == id(2) => {
+                merge.clone_from(&h.merge_id);
+                true
+            }
+            _ => false,
+        });
+        c.at(1).arrive(2, response(&merge.expect("a merge has started")).wire);
+        c.settle();
+        if c.view(1).is_merge() {
+            return cancelled;
+        }
+    }
+    200
+}
+
+#[test]
+fn merges_are_not_cancelled_for_ever_for_a_view_that_has_changed() {
+    let digest = [(id(2), SeqnoPair::default())].into_iter().collect();
+    let changed = |merge: &MergeId| payload::merge_response(id(1), merge, &view(2, &[2]), &digest);
+    assert_eq!(count_cancelled_merges(changed), 3);
+}
+
+#[test]
+fn merges_are_not_cancelled_for_ever_for_a_lagging_member_that_rejects_them() {
+    assert_eq!(count_cancelled_merges(|merge| payload::merge_rejection(id(1), merge)), 120);
+}
+
+#[test]
+fn malformed_response_of_a_lagging_member_cancels_no_merge() {
+    let digest = [(id(9), SeqnoPair::default())].into_iter().collect();
+    let foreign = |merge: &MergeId| payload::merge_response(id(1), merge, &view(2, &[9]), &digest);
+    assert_eq!(count_cancelled_merges(foreign), 0);
+}
