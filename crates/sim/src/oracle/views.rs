@@ -217,11 +217,11 @@ fn no_resurrection(
         let after =
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(departed) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
-        let returns = views[first..].windows(2).any(|pair| {
+        let follows_late_view = views[first..].windows(2).any(|pair| {
             let [(i, late), (_, next)] = pair else { return false };
             *i > end && !late.contains(departed) && next.contains(departed)
         });
-        SimMark::LateViewIsNoExclusion.reach_if(returns);
+        SimMark::LateViewIsNoExclusion.reach_if(follows_late_view);
         let Some(excluded) = excluded else { continue };
         let mut returns = (excluded + 1..views.len())
             .filter(|n| views[*n].1.contains(departed) && !views[n - 1].1.contains(departed));

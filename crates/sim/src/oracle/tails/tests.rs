@@ -18,7 +18,7 @@ use crate::history::EventKind;
 use crate::network::Host;
 use crate::oracle::Invariant;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Evidence, Time, Trace, View};
+use rgroups_core::{Duration, Evidence, Time, Trace, View};
 use std::sync::Arc;
 
 /// A sends one message and departs. B delivers it, and so does C if `both`. C is briefly paused
@@ -136,25 +136,55 @@ fn flush_incomplete_without_faults_violates_tail_agreement() {
     assert_eq!(names(&both_report_incomplete(|_| {})), [Invariant::TailAgreement]);
 }
 
-#[test]
-fn incomplete_close_justifies_no_flush_incomplete_without_a_late_start() {
-    for to in [None, Some(B)] {
-        let abandons = |h: &mut History| {
-            send(h, A, to);
-            push(h, A, EventKind::Undelivered(vec![id(B)]));
-        };
-        assert_eq!(both_report_incomplete(abandons).len(), 2);
+/// Adds D to the view of A, B and C.
+fn join_d(h: &mut History) {
+    add(h, D, "D");
+    for member in [A, B, C, D] {
+        install(h, member, 4, A, &[A, B, C, D]);
     }
 }
 
+/// Returns whether D, the last joiner, may raise `FlushIncomplete` when A is removed.
+fn joiner_may_report_incomplete(mut h: History) -> bool {
+    push(&mut h, D, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
+    for member in [B, C, D] {
+        install(&mut h, member, 9, B, &[B, C, D]);
+    }
+    check(&h).is_empty()
+}
+
 #[test]
-fn silence_justifies_no_flush_incomplete_if_the_sender_was_heard() {
-    let falls_silent = |h: &mut History| {
-        let why = Evidence::Silence(RECOVERY);
-        let suspicion = Trace::UnverifiedSuspicion { member: id(A), by: id(B), why };
-        push_at(h, now(h) + RECOVERY * 2, Some(B), EventKind::Trace(suspicion));
+fn incomplete_close_justifies_flush_incomplete_only_for_a_multicast_before_a_join() {
+    let is_justified = |to, is_before_join: bool| {
+        let mut h = three_members_in_one_view();
+        if is_before_join {
+            send(&mut h, A, to);
+        }
+        join_d(&mut h);
+        if !is_before_join {
+            send(&mut h, A, to);
+        }
+        push(&mut h, A, EventKind::Undelivered(vec![id(B)]));
+        joiner_may_report_incomplete(h)
     };
-    assert_eq!(both_report_incomplete(falls_silent).len(), 2);
+    assert!(is_justified(None, true));
+    assert!(!is_justified(None, false));
+    assert!(!is_justified(Some(B), true));
+}
+
+#[test]
+fn silence_justifies_flush_incomplete_only_if_the_sender_was_never_heard() {
+    let is_justified = |heard_for| {
+        let mut h = three_members_in_one_view();
+        let c_joined_at = h.entries[h.views_of(C)[0].0].at;
+        join_d(&mut h);
+        let why = Evidence::Silence(RECOVERY);
+        let suspicion = Trace::UnverifiedSuspicion { member: id(A), by: id(C), why };
+        push_at(&mut h, c_joined_at + heard_for + RECOVERY, Some(C), EventKind::Trace(suspicion));
+        joiner_may_report_incomplete(h)
+    };
+    assert!(is_justified(Duration::ZERO));
+    assert!(!is_justified(RECOVERY));
 }
 
 #[test]
