@@ -332,6 +332,15 @@ pub enum AckEvent {
     },
     /// Down, from GMS: this member has answered some receipt request.
     ReceiptArrived(Uuid),
+    /// Down, from total order: asks this JGroups member for `Dequeued`.
+    RequestReceipt(Uuid),
+    /// Up, from GMS: the digest entry in a member's response to a receipt request.
+    Dequeued {
+        /// The member.
+        by: Uuid,
+        /// The seqno up to which it has dequeued its own multicasts. It may still be delivering them.
+        last: i64,
+    },
     /// Up, from reliable multicast: a member has answered a synchronous receipt request.
     ReceiptConfirmed {
         /// The id of the send.
@@ -339,11 +348,11 @@ pub enum AckEvent {
         /// The member.
         by: Uuid,
     },
-    /// Down, from RSVP, repeatedly during a flush: asks an rgroups member for `Receipts`.
+    /// Down, repeatedly during a flush or a leave: asks an rgroups member for `Receipts`.
     CollectReceipts {
         /// The member, which may be the local one.
         sender: Uuid,
-        /// The last of its multicasts that the flush covers.
+        /// The last of its multicasts that the operation covers.
         last: i64,
     },
     /// Up, from reliable multicast: the progress of the members that take no part in flushes.

@@ -283,3 +283,60 @@ fn leaving_sequencer_delivers_a_prefix_of_the_survivors_order() {
         assert_eq!(at_leaver, order[..at_leaver.len()], "seed {seed}");
     }
 }
+
+/// Returns how many members A's leave reports as unconfirmed, if J freezes after A's multicast of `bytes`.
+fn unconfirmed_by_stuck_jgroups_member(names: &[&str], bytes: usize) -> usize {
+    let mut c = Cluster::new(Settings::new(1, plan(false)));
+    c.form(names);
+    c.start_java("J");
+    c.run_for(3 * SECOND);
+    let author = c.incarnation("A").expect("member should be running");
+    c.send("A", &Outgoing::new(None, bytes));
+    c.run_for(SECOND);
+    c.freeze("J");
+    c.leave("A");
+    c.run_for(5 * SECOND);
+    let reports = c.history().entries_of(author).map(|(_, entry)| match &entry.event {
+        EventKind::Undelivered(by) => by.len(),
+        _ => 0,
+    });
+    reports.sum()
+}
+
+/// JGroups discards the fragments of a member that a view removes.
+#[test]
+fn leave_waits_for_jgroups_members_only_after_a_fragmented_multicast() {
+    assert_eq!(unconfirmed_by_stuck_jgroups_member(&["B", "A"], 200_000), 1);
+    assert_eq!(unconfirmed_by_stuck_jgroups_member(&["B", "A"], 100), 0);
+}
+
+#[test]
+fn leave_after_a_fragmented_multicast_is_confirmed_in_a_mixed_group() {
+    for names in [["J", "A", "B"], ["B", "A", "J"], ["A", "B", "J"]] {
+        for seed in 1..=10 {
+            let mut c = Cluster::new(Settings::new(seed, plan(false)));
+            for name in names {
+                if name == "J" {
+                    c.start_java(name)
+                } else {
+                    c.start(name)
+                }
+                c.run_for(3 * SECOND);
+            }
+            c.set_links(Link { loss: 0.02, ..Link::lan() });
+            let author = c.incarnation("A").expect("member should be running");
+            let sent = [c.send("A", &Outgoing::new(None, 200_000)), Some(multicast(&mut c, "A"))];
+            c.run_for(SECOND);
+            c.leave("A");
+            c.run_for(10 * SECOND);
+            let mut events = c.history().entries_of(author).map(|(_, entry)| &entry.event);
+            assert!(
+                !events.any(|e| matches!(e, EventKind::Undelivered(_))),
+                "{names:?}, seed {seed}"
+            );
+            for name in ["B", "J"] {
+                assert_eq!(deliveries(&c, name), sent, "{names:?}, seed {seed}: {name}");
+            }
+        }
+    }
+}

@@ -67,7 +67,13 @@ impl MixedGroup {
         let others = if first == "java" { "rust" } else { "java" };
         for (i, kind) in [first, others, first, others].into_iter().enumerate() {
             match kind {
-                "java" => group.java.push(java_map(world, &format!("J{i}"))),
+                "java" => {
+                    let java = java_map(world, &format!("J{i}"));
+                    // A member whose discovery times out founds its own group, with an empty map.
+                    let first_view = java.expect_any("^members ", TIMEOUT);
+                    assert_eq!(first_view, format!("members {}", i + 1), "the first view of J{i}");
+                    group.java.push(java);
+                }
                 _ => {
                     let config = Config::from_xml(&world.plan("")).expect("JGroups' file");
                     let channel = Channel::builder(config).name(format!("R{i}"));

@@ -43,7 +43,7 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
     for stack in ["udp", "tcp"] {
         for names in JOIN_ORDERS {
             let world = TestGroup::new(stack);
-            let members = group(&world.with_total_order(), names);
+            let members = group(&world.with_total_order(), &names);
             run(stack, &members, &mut table);
             for (kind, count) in warnings(&members) {
                 *seen.entry(kind).or_default() += count;
@@ -58,7 +58,7 @@ fn mixed_group_keeps_total_order_on_sequencer_crash() {
     table.print(&member_versions.into_iter().collect::<Vec<_>>());
 }
 
-fn group(world: &TestGroup, names: [&str; 4]) -> Vec<Peer> {
+fn group(world: &TestGroup, names: &[&str]) -> Vec<Peer> {
     let mut members: Vec<Peer> = Vec::new();
     for (position, name) in names.iter().enumerate() {
         members.push(match name.starts_with('J') {
@@ -177,7 +177,7 @@ fn run(stack: &str, members: &[Peer], table: &mut Report) {
 #[ignore = "needs JGroups"]
 fn tail_missed_by_java_is_reordered_and_reported() {
     let world = TestGroup::new("tcp");
-    let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
+    let members = group(&world.with_total_order(), &JOIN_ORDERS[0]);
     let [j1, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     j2.request("ignore J1");
     // This send blocks until the sender delivers its own message.
@@ -198,7 +198,7 @@ fn tail_missed_by_java_is_reordered_and_reported() {
 #[ignore = "needs JGroups"]
 fn tail_only_at_java_is_reordered_and_reported() {
     let world = TestGroup::new("tcp");
-    let members = group(&world.with_total_order(), JOIN_ORDERS[0]);
+    let members = group(&world.with_total_order(), &JOIN_ORDERS[0]);
     let [_, r1, j2, r2] = &members[..] else { unreachable!("four members") };
     for m in [r1, r2] {
         m.request("ignore J1");
@@ -283,7 +283,7 @@ fn multicasts(m: &Peer) -> Vec<Multicast> {
 #[ignore = "needs JGroups"]
 fn leaving_rust_sequencer_loses_no_message() {
     let world = TestGroup::new("tcp");
-    let members = group(&world.with_total_order(), JOIN_ORDERS[3]);
+    let members = group(&world.with_total_order(), &JOIN_ORDERS[3]);
     let [r1, r2, j1, _] = &members[..] else { unreachable!("four members") };
     let survivors = &members[1..];
     j1.request("steady 1 0");
@@ -303,5 +303,24 @@ fn leaving_rust_sequencer_loses_no_message() {
         let seqnos = multicasts(m).into_iter().map(|(_, seqno)| seqno);
         let first_gap = seqnos.zip(0..).find(|(seqno, expected)| seqno != expected);
         assert_eq!(first_gap, None, "the delivered and the expected seqno at {}", m.name);
+    }
+}
+
+/// JGroups discards the fragments of a removed member, even if it has received the remaining ones.
+#[test]
+#[ignore = "needs JGroups"]
+fn slow_java_member_receives_the_large_multicasts_of_a_member_that_leaves() {
+    // The first member is the sequencer, and R1 is the author.
+    for names in [&["J1", "R1"][..], &["R2", "R1", "J1"], &["R1", "J1"], &["R1", "R2", "J1"]] {
+        let world = TestGroup::new("tcp").with_total_order();
+        let members = group(&world, names);
+        let named = |name| members.iter().find(|m| m.name == name).expect("a member");
+        let (author, java) = (named("R1"), named("J1"));
+        java.request("slowFragments 100");
+        author.request("mcastn 2 200000");
+        author.send_line("leave");
+        author.expect_line("^left");
+        java.send_line("expect multicast R1 2");
+        assert!(java.prints("^got multicast R1 2 400000 ", TIMEOUT), "{names:?}");
     }
 }

@@ -43,6 +43,7 @@ public class MapMember extends ReplicatedHashMap<Object, Object> {
         MapMember map = new MapMember(channel);
         map.setBlockingUpdates(true);
         channel.connect(args[2]);
+        say("members " + channel.getView().size());
         map.start(STATE_TIMEOUT);
         say("joined");
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));

@@ -28,7 +28,9 @@ import org.jgroups.View;
 import org.jgroups.fork.ForkChannel;
 import org.jgroups.protocols.DISCARD;
 import org.jgroups.protocols.DROP;
+import org.jgroups.protocols.FRAG2;
 import org.jgroups.protocols.FlowControl;
+import org.jgroups.protocols.FragHeader;
 import org.jgroups.protocols.MFC;
 import org.jgroups.protocols.TP;
 import org.jgroups.protocols.UFC;
@@ -197,6 +199,7 @@ public class Peer implements Receiver {
                 discard.setUpDiscardRate(Double.parseDouble(words[1]));
                 discard.setDownDiscardRate(Double.parseDouble(words[1]));
             }
+            case "slowFragments" -> slowFragments(number(words[1]));
             case "pause" -> pause(true);
             case "resume" -> pause(false);
             case "expect" -> expect(words[1].equals("multicast"), words[2], number(words[3]));
@@ -347,6 +350,21 @@ public class Peer implements Receiver {
             }
         });
         fork.connect(channel.getClusterName());
+    }
+
+    /** Delays each received fragment but the first by {@code millis}, as a busy host would. */
+    private void slowFragments(int millis) throws Exception {
+        Protocol delay = new Protocol() {
+            @Override
+            public Object up(Message message) {
+                FragHeader header = message.getHeader(up_prot.getId());
+                if (header != null && header.frag_id > 0) {
+                    org.jgroups.util.Util.sleep(millis);
+                }
+                return up_prot.up(message);
+            }
+        };
+        channel.getProtocolStack().insertProtocol(delay, Position.BELOW, FRAG2.class);
     }
 
     private synchronized void pause(boolean on) {

@@ -187,7 +187,10 @@ impl Gms {
                 self.slow_responders.record_late_response(src, id)
             }
             (Some(_), Some(_)) => cx.drop_from_peer(DropReason::Stale, Some(src)),
-            (Some(_), None) => cx.raise(Dir::Down, AckEvent::ReceiptArrived(src)),
+            (Some(pair), None) => {
+                cx.raise(Dir::Down, AckEvent::ReceiptArrived(src));
+                cx.raise(Dir::Up, AckEvent::Dequeued { by: src, last: pair.delivered });
+            }
             (None, _) => cx.drop_from_peer(DropReason::Malformed, Some(src)),
         }
     }

@@ -13,7 +13,7 @@ use crate::types::capabilities;
 use crate::types::message::multicast_seqno;
 use crate::wire::envelope::LastOrdered;
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{Extension, Header, ProtId};
+use crate::wire::{self, Body, Extension, Header, ProtId};
 use crate::{
     AckEvent, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, Mark,
     MembershipEvent, Message, Mutant, Ordered, PeerChange, Pool, Query, Receipt, StateEvent, Trace,
@@ -464,6 +464,7 @@ impl Sequencer {
         let (sender, mut m) = match kind {
             SequencerKind::Bcast => {
                 m.headers.remove(ProtId::SEQUENCER);
+                self.record_if_own_fragment(src, &m, &m.body, ordered, cx);
                 (src, m)
             }
             SequencerKind::WrappedBcast => match m.unwrapped_by(|b| cx.decode_nested(b).ok()) {
@@ -471,6 +472,7 @@ impl Sequencer {
                     return self.delivering.awaiting_joiner_view.push(m);
                 }
                 Some((sender, inner)) => {
+                    self.record_if_own_fragment(sender, &inner, &m.body, ordered, cx);
                     let mut inner = Message::from(inner);
                     inner.receipt = self.receipt(src, sender, receipt);
                     if m.is_tombstone {
@@ -511,6 +513,26 @@ impl Sequencer {
         m.ordered = ordered.map(Box::new);
         if let Some(batch) = pending.push(sender, m, remaining) {
             self.uniform.deliver(batch, cx);
+        }
+    }
+
+    /// Records `m` for a later [leave](super::reassembly), if it is a final fragment of this member. `body` is that of
+    /// the sequencer's multicast.
+    fn record_if_own_fragment(
+        &mut self,
+        author: Uuid,
+        m: &wire::Message,
+        body: &Body,
+        ordered: Option<Ordered>,
+        cx: &Cx<'_>,
+    ) {
+        let is_own = author == cx.local() && capabilities::is_rgroups(author);
+        if is_own
+            && m.headers.fragment().is_some()
+            && !is_non_final_fragment(m)
+            && let Some(ordered) = ordered.filter(|ordered| Some(ordered.by) == self.sequencer())
+        {
+            self.reassembly.record(ordered, body);
         }
     }
 

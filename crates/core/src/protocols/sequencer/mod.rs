@@ -21,6 +21,7 @@
 mod delivering;
 mod forwarding;
 mod ordering;
+mod reassembly;
 mod runs;
 mod seen;
 #[cfg(test)]
@@ -34,9 +35,10 @@ use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
-    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent, FrequentEvents, Group,
-    Interests, Mark, MembershipEvent, Message, MessageRun, Mutant, Pool, Protocol, Query, Replied,
-    RunFlow, SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid, ViewChange, wire,
+    AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, FlushEvent,
+    FrequentEvents, Group, Interests, Mark, MembershipEvent, Message, MessageRun, Mutant, Pool,
+    Protocol, Query, Replied, RunFlow, SendRefusal, Spec, StateEvent, TimerKey, Traffic, Uuid,
+    ViewChange, wire,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -44,6 +46,7 @@ use core::time::Duration;
 use delivering::DeliveryState;
 use forwarding::{ForwardingMode, OwnMessages};
 use ordering::{Forwarded, OrderingQueue};
+use reassembly::Reassembly;
 use uniform::{ADVANCE, UniformDelivery};
 
 crate::attributes! {
@@ -94,6 +97,7 @@ pub struct Sequencer {
     ordering: OrderingQueue,
     delivering: DeliveryState,
     uniform: UniformDelivery,
+    reassembly: Reassembly,
     /// The message that was passed to flow control and is not admitted yet.
     in_flow_control: Option<BlockedMessage>,
     next_key: u64,
@@ -313,6 +317,7 @@ impl Sequencer {
         if former != Some(next) || view.reunites(next) {
             self.forget_blocked(cx);
             self.ordering.resign();
+            self.reassembly = Reassembly::default();
             let kept = former.is_none() || self.config.flush_forward_table;
             let kept = kept && !cx.mutant(Mutant::ForwardedOnce);
             let pending_restart_view =
@@ -430,6 +435,7 @@ impl Protocol for Sequencer {
         self.delivering.close(cx);
         self.forget_blocked(cx);
         self.uniform = UniformDelivery::new(self.config.uniform);
+        self.reassembly = Reassembly::default();
         self.view = None;
         self.phase = Phase::Open;
     }
@@ -479,6 +485,15 @@ impl Protocol for Sequencer {
                 self.phase = Phase::Draining;
             }
             (_, Event::Membership(MembershipEvent::Disconnect)) => self.phase = Phase::Ended,
+            (Dir::Down, Event::Ack(AckEvent::Confirm(None))) => {
+                self.reassembly.request_confirmation(cx)
+            }
+            (Dir::Up, Event::Ack(AckEvent::Receipts { sender, consumed })) => {
+                self.reassembly.record_receipts(*sender, consumed, cx)
+            }
+            (Dir::Up, Event::Ack(AckEvent::Dequeued { by, last })) if self.phase != Phase::Open => {
+                self.reassembly.record_dequeued(*by, *last, cx)
+            }
             // A joiner skips a fragmented message that began before its first view. The other
             // members hold that message until the joiner has reported a position beyond it.
             (Dir::Up, Event::State(StateEvent::Skipped { of, .. }))
@@ -552,6 +567,7 @@ impl Protocol for Sequencer {
                 };
                 reply.send(Outstanding { count: self.own_messages.len() as u64, by })
             }
+            Query::Unconfirmed(reply) => reply.send(self.reassembly.unconfirmed(group)?),
             Query::Queued(filter, reply) if filter.dest.is_none() => {
                 filter.answer(reply, self.own_messages.queued())
             }

@@ -96,6 +96,7 @@ impl ReliableMulticast {
             Event::Ack(AckEvent::Unacknowledged(by)) => self.restart_announcements(by, cx),
             Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
             Event::Ack(AckEvent::ReceiptArrived(by)) => self.receive_receipt(*by, cx),
+            Event::Ack(AckEvent::RequestReceipt(of)) => self.receipts.request_of(*of, cx),
             Event::Ack(AckEvent::ReceiptRequested { id, to }) => {
                 self.receipts.record_unicast(*to, *id)
             }

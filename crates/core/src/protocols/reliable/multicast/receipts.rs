@@ -147,6 +147,14 @@ impl Receipts {
         }
     }
 
+    /// Sends one request to `member` alone.
+    pub(super) fn request_of(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        if let Some(responder) = self.responders.get_mut(&member).filter(|r| r.owed < MAX_OWED) {
+            responder.record_unicast(None);
+            cx.raise(Dir::Up, AckEvent::ReceiptRequestDue(Some(member)));
+        }
+    }
+
     fn begin_wait(&mut self, seqno: i64) {
         self.awaited = Some(seqno);
         for responder in self.responders.values_mut() {

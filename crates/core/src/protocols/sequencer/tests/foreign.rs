@@ -79,3 +79,46 @@ fn late_messages_of_former_jgroups_sequencer_are_delivered() {
     m.arrive(3, ordered(1));
     assert_eq!(texts(&mut m), [""; 0]);
 }
+
+#[test]
+fn leave_waits_until_a_jgroups_sequencer_has_dequeued_a_duplicate_of_the_last_fragment() {
+    use crate::wire::header::{FragHeader, NakAckHeader};
+    let order = |m: &mut TestStack, forward: &Wire, position| {
+        let h = Sequencer::header(SequencerKind::WrappedBcast, header(forward).1, false);
+        let ordered = Wire::multicast(forward.body.clone()).with_header(ProtId::SEQUENCER, h);
+        m.arrive(
+            1,
+            ordered.with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(position))),
+        );
+    };
+    let dequeue = |m: &mut TestStack, last| {
+        let event = Event::Ack(AckEvent::Dequeued { by: id(1), last });
+        m.stack.inject_event(m.now, 0, Dir::Up, event);
+        m.sent()
+    };
+    let is_waiting = |m: &TestStack| m.ask(|reply| Query::Unconfirmed(reply)).is_some();
+    let mut m = member(2, rgroups_uuid(2));
+    m.install(Arc::new(View::new(1, id(1), [id(1), rgroups_uuid(2)])));
+    let last =
+        FragHeader { id: 1, frag: 1, total: 2, needs_deserialization: false, original_type: 0 };
+    m.send(
+        Wire::multicast(Body::bytes(&b"x"[..])).with_header(ProtId::FRAG2, Header::Frag(last)),
+        None,
+    );
+    let forward = m.sent().remove(0);
+    order(&mut m, &forward, 5);
+    assert!(dequeue(&mut m, 6).is_empty(), "only a leaving member forwards a duplicate");
+
+    m.event_down(Event::Membership(MembershipEvent::Closing));
+    assert!(dequeue(&mut m, 4).is_empty());
+    let duplicate = dequeue(&mut m, 6).remove(0);
+    assert_eq!((header(&duplicate).1, &duplicate.body), (1, &forward.body));
+    // An earlier repetition is in the fragment's batch, and so proves nothing.
+    order(&mut m, &forward, 6);
+    dequeue(&mut m, 7);
+    order(&mut m, &duplicate, 8);
+    dequeue(&mut m, 7);
+    assert!(is_waiting(&m));
+    dequeue(&mut m, 8);
+    assert!(!is_waiting(&m));
+}
