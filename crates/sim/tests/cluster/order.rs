@@ -290,9 +290,14 @@ fn unconfirmed_by_stuck_jgroups_member(names: &[&str], bytes: usize) -> usize {
     c.form(names);
     c.start_java("J");
     c.run_for(3 * SECOND);
-    let author = c.incarnation("A").expect("member should be running");
     c.send("A", &Outgoing::new(None, bytes));
     c.run_for(SECOND);
+    unconfirmed_after_freeze(&mut c)
+}
+
+/// Freezes J, lets A leave, and returns how many members A reports as unconfirmed.
+fn unconfirmed_after_freeze(c: &mut Cluster) -> usize {
+    let author = c.incarnation("A").expect("member should be running");
     c.freeze("J");
     c.leave("A");
     c.run_for(5 * SECOND);
@@ -308,6 +313,17 @@ fn unconfirmed_by_stuck_jgroups_member(names: &[&str], bytes: usize) -> usize {
 fn leave_waits_for_jgroups_members_only_after_a_fragmented_multicast() {
     assert_eq!(unconfirmed_by_stuck_jgroups_member(&["B", "A"], 200_000), 1);
     assert_eq!(unconfirmed_by_stuck_jgroups_member(&["B", "A"], 100), 0);
+}
+
+#[test]
+fn leave_does_not_wait_for_a_jgroups_member_that_joined_after_the_fragments() {
+    let mut c = Cluster::new(Settings::new(1, plan(false)));
+    c.form(&["B", "A"]);
+    c.send("A", &Outgoing::new(None, 200_000));
+    c.run_for(SECOND);
+    c.start_java("J");
+    c.run_for(3 * SECOND);
+    assert_eq!(unconfirmed_after_freeze(&mut c), 0);
 }
 
 #[test]

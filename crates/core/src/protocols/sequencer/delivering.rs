@@ -532,7 +532,7 @@ impl Sequencer {
             && !is_non_final_fragment(m)
             && let Some(ordered) = ordered.filter(|ordered| Some(ordered.by) == self.sequencer())
         {
-            self.reassembly.record(ordered, body);
+            self.reassembly.record(ordered, body, cx.group());
         }
     }
 

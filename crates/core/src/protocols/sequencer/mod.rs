@@ -317,7 +317,7 @@ impl Sequencer {
         if former != Some(next) || view.reunites(next) {
             self.forget_blocked(cx);
             self.ordering.resign();
-            self.reassembly = Reassembly::default();
+            self.reassembly = Reassembly::Idle;
             let kept = former.is_none() || self.config.flush_forward_table;
             let kept = kept && !cx.mutant(Mutant::ForwardedOnce);
             let pending_restart_view =
@@ -435,7 +435,7 @@ impl Protocol for Sequencer {
         self.delivering.close(cx);
         self.forget_blocked(cx);
         self.uniform = UniformDelivery::new(self.config.uniform);
-        self.reassembly = Reassembly::default();
+        self.reassembly = Reassembly::Idle;
         self.view = None;
         self.phase = Phase::Open;
     }
@@ -489,7 +489,7 @@ impl Protocol for Sequencer {
                 self.reassembly.request_confirmation(cx)
             }
             (Dir::Up, Event::Ack(AckEvent::Receipts { sender, consumed })) => {
-                self.reassembly.record_receipts(*sender, consumed, cx)
+                self.reassembly.record_receipts(*sender, consumed)
             }
             (Dir::Up, Event::Ack(AckEvent::Dequeued { by, last })) if self.phase != Phase::Open => {
                 self.reassembly.record_dequeued(*by, *last, cx)

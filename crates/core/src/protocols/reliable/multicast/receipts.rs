@@ -80,6 +80,12 @@ struct Responder {
 }
 
 impl Responder {
+    /// Sends a request to `member`, which is this responder.
+    fn request_by_unicast(&mut self, member: Uuid, cx: &mut Cx<'_>) {
+        self.record_unicast(None);
+        cx.raise(Dir::Up, AckEvent::ReceiptRequestDue(Some(member)));
+    }
+
     fn record_multicast(&mut self, request: Request) {
         self.owed += 1;
         self.multicasts.push_back(Request { arrived_before: self.arrived, ..request });
@@ -150,8 +156,7 @@ impl Receipts {
     /// Sends one request to `member` alone.
     pub(super) fn request_of(&mut self, member: Uuid, cx: &mut Cx<'_>) {
         if let Some(responder) = self.responders.get_mut(&member).filter(|r| r.owed < MAX_OWED) {
-            responder.record_unicast(None);
-            cx.raise(Dir::Up, AckEvent::ReceiptRequestDue(Some(member)));
+            responder.request_by_unicast(member, cx);
         }
     }
 
@@ -267,10 +272,7 @@ impl ReliableMulticast {
         }
         match responder.next_stream(self.receipts.awaited) {
             Some(Stream::Multicast) => schedule_request(cx),
-            Some(Stream::Unicast) => {
-                responder.record_unicast(None);
-                cx.raise(Dir::Up, AckEvent::ReceiptRequestDue(Some(by)));
-            }
+            Some(Stream::Unicast) => responder.request_by_unicast(by, cx),
             None => {}
         }
         let consumed = responder.consumed;
