@@ -59,6 +59,8 @@ pub enum Mark {
     JoinerOfPredecessorAnswered,
     /// The leader of a merge leaves while it waits for a response, and tells the representatives.
     LeavingLeaderCancelsMerge,
+    /// The leader postpones a merge, because a member has missed a view and can still receive it.
+    MergeAwaitsMissedView,
     /// The leader of a merge is in the view of a representative, and refuses its digest request.
     LeaderRefusesSubgroup,
     /// The leader of a merge, or a representative, has not answered the probes of the other.

@@ -91,6 +91,11 @@ fn reports_disagreement(c: &Cluster, name: &str) -> bool {
     })
 }
 
+fn has_reached_merge_step(c: &Cluster, name: &str, expected: &str) -> bool {
+    events(c, name)
+        .any(|e| matches!(e, EventKind::Trace(Trace::Merge { step }) if *step == expected))
+}
+
 fn count_duplicates(c: &Cluster, name: &str) -> usize {
     let is_duplicate = |event: &&EventKind| {
         matches!(event, EventKind::Trace(Trace::Dropped { why: DropReason::Duplicate, .. }))
@@ -612,10 +617,70 @@ fn merge_does_not_leave_out_a_member_whose_view_is_pending() {
     }
 }
 
+/// Drops the views for `member`, as the queue of an overloaded link would.
+fn drop_views_to(c: &mut Cluster, member: &str) {
+    let views = Pattern { to: c.host(member), ..Pattern::of_kind("GMS", "VIEW") };
+    c.add_rule(Rule::new(views, Action::Drop, None));
+}
+
+/// B reports the view of its subgroup. Only A can send it the merged view.
+#[test]
+fn merged_view_that_is_late_at_one_member_causes_no_second_merge() {
+    for (stack, plan) in stacks() {
+        for seed in 1..=4 {
+            let mut c = partitioned_group(seed, &plan);
+            drop_views_to(&mut c, "B");
+            c.heal();
+            let has_merged = |c: &Cluster| has_reached_merge_step(c, "A", "installed");
+            assert!(c.run_until(60 * SECOND, has_merged), "{stack}, seed {seed}: no merge");
+            c.run_for(4 * SECOND);
+            c.clear_rules();
+            assert_all_delivered(&mut c, &BTreeSet::new(), &format!("{stack}, seed {seed}"));
+            assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
+        }
+    }
+}
+
+/// Returns a cluster that has just healed. B has not received the view `[A, B, E]`, and drops all views.
+fn healed_group_with_a_missed_view(seed: u64, plan: &StackPlan) -> Cluster {
+    let mut c = group(seed, plan, &["C", "D", "A", "B"]);
+    c.partition(&[&["C", "D"], &["A", "B"]]);
+    let is_split = |c: &Cluster| share_a_view(c, &["A", "B"]) && share_a_view(c, &["C", "D"]);
+    assert!(c.run_until(90 * SECOND, is_split), "seed {seed}: no partition");
+    drop_views_to(&mut c, "B");
+    c.start("E");
+    c.partition(&[&["C", "D"], &HEALTHY]);
+    assert!(c.run_until(10 * SECOND, |c| c.view("E").is_some()), "seed {seed}: no join");
+    c.heal();
+    c
+}
+
+/// B has no pending view, so it would accept to be merged as a subgroup of its own.
+#[test]
+fn merge_waits_for_a_member_that_has_missed_a_view() {
+    let (_, plan) = &stacks()[0];
+    for seed in 1..=6 {
+        let mut c = healed_group_with_a_missed_view(seed, plan);
+        c.run_for(4 * SECOND);
+        c.clear_rules();
+        assert_all_delivered(&mut c, &BTreeSet::new(), &format!("seed {seed}"));
+        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}");
+    }
+}
+
+#[test]
+fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
+    for seed in 1..=4 {
+        let mut c = healed_group_with_a_missed_view(seed, &StackPlan::udp());
+        let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
+        assert!(c.run_until(20 * SECOND, has_merged), "seed {seed}: no merge");
+    }
+}
+
 /// The merge request lists the members that A had when it reported its view.
 #[test]
 fn merge_does_not_leave_out_a_member_that_has_just_joined() {
-    // With the default intervals, only the leader's announcement starts the next merge soon.
+    // These stacks have the default intervals, with 48 s between the periodic checks of MERGE3.
     for plan in [StackPlan::udp(), StackPlan::tcp(transport_addresses(7))] {
         assert_joiner_is_merged_with_its_subgroup(&plan);
     }
@@ -627,9 +692,7 @@ fn assert_joiner_is_merged_with_its_subgroup(plan: &StackPlan) {
         let mut c = partitioned_group(seed, plan);
         c.add_rule(Rule::new(Pattern::of_kind("GMS", "MERGE_REQ"), Action::Delay(SECOND), None));
         c.heal();
-        let has_started = |c: &Cluster, name| {
-            events(c, name).any(|e| matches!(e, EventKind::Trace(Trace::Merge { step: "started" })))
-        };
+        let has_started = |c: &Cluster, name| has_reached_merge_step(c, name, "started");
         assert!(c.run_until(60 * SECOND, |c| has_started(c, "A") || has_started(c, "C")));
         c.start("F");
         c.run_for(SECOND / 2);

@@ -204,7 +204,6 @@ impl Gms {
         self.overdue.retain(|m| view.contains(*m) && !view.is_merge());
         self.merge_backoff.on_view(view);
         self.slow_responders = SlowResponders::default();
-        self.view_retransmitted = false;
         self.outdated_reports = OutdatedReports::default();
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));

@@ -78,6 +78,16 @@ impl Partition {
         let mut newer = all.iter().filter(|other| other.view.id.id > self.view.id.id);
         newer.any(|other| other.view.contains(self.representative))
     }
+
+    /// Returns whether a member can catch up without a merge: a newer view of `all` contains it, and another
+    /// member of this partition's view has installed that view.
+    pub(super) fn has_missed_a_view(&self, all: &[Partition]) -> bool {
+        all.iter().any(|other| {
+            other.view.id.id > self.view.id.id
+                && self.members.iter().any(|m| other.view.contains(*m))
+                && other.members.iter().any(|m| self.view.contains(*m))
+        })
+    }
 }
 
 /// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge
@@ -169,6 +179,17 @@ mod tests {
         let p = partitions(&[report(3, 6, &[3, 4]), report(7, 5, &[2, 3, 7])], &[]);
         assert_eq!(shape(&p), [ids(&[3, 4]), ids(&[7, 2])]);
         assert_eq!(leader(&p), Some(id(3)));
+    }
+
+    #[test]
+    fn only_a_view_that_a_fellow_member_has_installed_counts_as_missed() {
+        let has_missed = |old, new| {
+            let all = partitions(&[report(1, 6, new), report(3, 5, old)], &[]);
+            all.iter().map(|p| p.has_missed_a_view(&all)).collect::<Vec<_>>()
+        };
+        assert_eq!(has_missed(&[2, 3], &[1, 2, 3]), [false, true]);
+        assert_eq!(has_missed(&[2, 3], &[1, 2]), [false, false], "3 has been excluded");
+        assert_eq!(has_missed(&[3], &[1, 2, 3]), [false, false], "3 accepts views of neither");
     }
 
     #[test]

@@ -17,8 +17,8 @@ use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
-    Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Query, StabilityEvent,
-    Time, Trace, Uuid, VecMap, View, ViewId,
+    Cx, Digest, Dir, DiscoveryEvent, DropReason, Mark, MembershipEvent, Message, Query,
+    StabilityEvent, Time, Trace, Uuid, VecMap, View, ViewId,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -92,37 +92,29 @@ impl Gms {
         if partitions.len() < 2 || merge_plan::leader(&partitions) != Some(local) {
             return;
         }
-        if !self.resend_missed_view(&own, &partitions, cx) {
-            self.lead(&partitions, cx);
+        if self.outdated_reports.postpones(&partitions) {
+            cx.mark(Mark::MergeAwaitsMissedView);
+            cx.trace(|| Trace::Merge { step: "postponed" });
+            self.resend_missed_view(&own, &partitions, cx);
+            // The members with another view reply, which starts the next attempt.
+            return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
+        self.lead(&partitions, cx);
     }
 
-    /// Retransmits the installed view, once, if all other partitions merely missed it and need no
-    /// merge. Returns whether it did.
-    fn resend_missed_view(
-        &mut self,
-        own: &View,
-        partitions: &[Partition],
-        cx: &mut Cx<'_>,
-    ) -> bool {
+    /// Sends the view `own` to those of its members that have reported an older one. A member accepts a view
+    /// only from a member of its current view, so it may have to request it from another one.
+    fn resend_missed_view(&self, own: &View, partitions: &[Partition], cx: &mut Cx<'_>) {
         let local = cx.local();
-        let behind = |p: &&Partition| {
-            p.view.id.id < own.id.id
-                && p.view.contains(local)
-                && p.members.iter().all(|m| own.contains(*m))
-        };
-        let others: Vec<&Partition> =
-            partitions.iter().filter(|p| p.representative != local).collect();
-        let possible = own.coordinator() == local && !self.view_retransmitted;
-        if !possible || !others.iter().all(behind) {
-            return false;
+        if own.coordinator() != local {
+            return;
         }
-        self.view_retransmitted = true;
-        cx.trace(|| Trace::Merge { step: "view retransmitted" });
-        for m in others.iter().flat_map(|p| p.members.iter().copied()) {
-            self.send_full_view(m, None, cx);
+        let is_behind = |p: &&Partition| p.view.id.id < own.id.id && p.view.contains(local);
+        for partition in partitions.iter().filter(is_behind) {
+            for &member in partition.members.iter().filter(|m| own.contains(**m)) {
+                self.send_full_view(member, None, cx);
+            }
         }
-        true
     }
 
     /// Starts a merge of `partitions` with this member as the leader.
@@ -286,7 +278,7 @@ impl Gms {
     pub(super) fn cancel_unfinished_merge(&mut self, cx: &mut Cx<'_>) {
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
         if lead.is_some_and(|lead| !lead.awaited.is_empty()) {
-            cx.mark(crate::Mark::LeavingLeaderCancelsMerge);
+            cx.mark(Mark::LeavingLeaderCancelsMerge);
             self.cancel_merge(cx);
         }
     }

@@ -254,8 +254,6 @@ pub struct Gms {
     view_requested_at: Option<Time>,
     /// State of the search for a missed view.
     recovery: ViewRecovery,
-    /// Whether the installed view has already been retransmitted to members that missed it.
-    view_retransmitted: bool,
     counters: Counters,
 }
 
