@@ -668,6 +668,32 @@ fn merge_waits_for_a_member_that_has_missed_a_view() {
     }
 }
 
+/// Draws a merge and two more changes, while one member receives no views.
+#[test]
+fn random_changes_do_not_separate_a_member_whose_views_are_late() {
+    // A synchronous view change would exclude that member.
+    let mut stacks = stacks();
+    stacks.retain(|(_, plan)| plan.find("SEQUENCER").is_none());
+    for seed in SeedRange::from_env(1, 16) {
+        let mut rng = Rng::new(seed);
+        let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
+        let late = *rng.pick(&["B", "E"]).expect("there are members");
+        let mut changes = shuffled_changes(&mut rng);
+        changes[rng.between(0, 2) as usize] = ("heal", |c| c.heal());
+
+        let mut case = format!("seed {seed}, {stack}, late {late}");
+        let mut c = partitioned_group(seed, plan);
+        drop_views_to(&mut c, late);
+        for (name, change) in changes {
+            change(&mut c);
+            case += &format!(", {name} at {}", c.now());
+            c.run_for(rng.duration(Duration::ZERO, 2 * SECOND));
+        }
+        c.clear_rules();
+        assert_all_delivered(&mut c, &BTreeSet::new(), &case);
+    }
+}
+
 #[test]
 fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
     for seed in 1..=4 {
