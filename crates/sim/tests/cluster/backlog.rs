@@ -668,6 +668,27 @@ fn merge_waits_for_a_member_that_has_missed_a_view() {
     }
 }
 
+/// The leader has no report of A or B, so E represents them. B does not know E, and refuses its digest request.
+#[test]
+fn merge_waits_for_a_member_that_has_missed_the_join_of_its_representative() {
+    let (_, plan) = &stacks()[0];
+    let mut races = 0;
+    for seed in 1..=8 {
+        let mut c = healed_group_with_a_missed_view(seed, plan);
+        for silent in ["A", "B"] {
+            let protocol = Some("MERGE3".to_owned());
+            let reports = Pattern { from: c.host(silent), protocol, ..Pattern::default() };
+            c.add_rule(Rule::new(reports, Action::Drop, None));
+        }
+        c.run_for(6 * SECOND);
+        races += u32::from(has_reached_merge_step(&c, "E", "asked"));
+        c.clear_rules();
+        assert_all_delivered(&mut c, &BTreeSet::new(), &format!("seed {seed}"));
+        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}");
+    }
+    assert!(races > 0);
+}
+
 /// Draws a merge and two more changes, while one member receives no views.
 #[test]
 fn random_changes_do_not_separate_a_member_whose_views_are_late() {

@@ -186,7 +186,8 @@ pub enum Extension {
     /// On a message that carries a full view or names a subgroup: the latest merged view among that
     /// view and its ancestors, or else the group's first view.
     Origin(ViewRef),
-    /// On the GET_DIGEST_REQ of a merge: the view of the sender's subgroup.
+    /// On the GET_DIGEST_REQ of a merge: the view of the sender's subgroup. On a refusal of that request: the
+    /// older view of a sender that may merely have missed it.
     Subgroup(ViewRef),
     /// On a VIEW_ACK for a new coordinator: the numbers of the latest views that added members, each
     /// with the seqno of the sender's last multicast before that view.

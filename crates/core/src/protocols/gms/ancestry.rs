@@ -63,6 +63,14 @@ pub(super) fn read_origin(message: &Message) -> Option<ViewId> {
     })
 }
 
+/// Returns the view that a digest request, or its refusal, names.
+pub(super) fn read_subgroup(message: &Message) -> Option<ViewId> {
+    message.headers.extensions().find_map(|extension| match *extension {
+        Extension::Subgroup(view) => Some(view.into()),
+        _ => None,
+    })
+}
+
 impl Gms {
     /// Compares the announced `view` with `ours`. `can_ask` tells whether the announcer can still be
     /// asked for a merged view. If it sent `view` by unicast, any such view has preceded it.
@@ -113,11 +121,7 @@ impl Gms {
     /// Decides whether this member can be merged in the subgroup that the digest `request` names, and
     /// records that.
     pub(super) fn enter_subgroup(&mut self, request: &Message) -> bool {
-        let subgroup = request.headers.extensions().find_map(|extension| match *extension {
-            Extension::Subgroup(view) => Some(ViewId::from(view)),
-            _ => None,
-        });
-        let (Some(subgroup), Some(ours)) = (subgroup, self.latest_view()) else {
+        let (Some(subgroup), Some(ours)) = (read_subgroup(request), self.latest_view()) else {
             self.merges.unchecked_contributions += 1;
             return true;
         };

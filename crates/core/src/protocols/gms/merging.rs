@@ -92,7 +92,8 @@ impl Gms {
         if partitions.len() < 2 || merge_plan::leader(&partitions) != Some(local) {
             return;
         }
-        if self.outdated_reports.postpones(&partitions) {
+        let has_missed_view = partitions.iter().any(|p| p.has_missed_a_view(&partitions));
+        if has_missed_view && self.outdated_reports.postpones_for_missed_view() {
             cx.mark(Mark::MergeAwaitsMissedView);
             cx.trace(|| Trace::Merge { step: "postponed" });
             self.resend_missed_view(&own, &partitions, cx);
@@ -165,7 +166,7 @@ impl Gms {
             (_, Some(id)) if self.merging.as_ref().is_none_or(|m| m.id != *id) => {
                 cx.drop_from_peer(DropReason::Stale, Some(src));
             }
-            (GmsKind::GetDigestRsp, Some(_)) => self.receive_digest_refusal(src, cx),
+            (GmsKind::GetDigestRsp, Some(_)) => self.receive_digest_refusal(src, msg, cx),
             (GmsKind::MergeRsp, Some(_)) => {
                 self.receive_merge_response(src, h.merge_rejected, msg, cx)
             }

@@ -23,10 +23,9 @@ pub(super) struct OutdatedReports {
 }
 
 impl OutdatedReports {
-    /// Returns whether to postpone the merge of `partitions`.
-    pub(super) fn postpones(&mut self, partitions: &[Partition]) -> bool {
-        let has_missed = partitions.iter().any(|p| p.has_missed_a_view(partitions));
-        let postpones = has_missed && self.missed_views < MAX_MISSED_VIEWS;
+    /// Returns whether to postpone a merge in which a member has missed a view.
+    pub(super) fn postpones_for_missed_view(&mut self) -> bool {
+        let postpones = self.missed_views < MAX_MISSED_VIEWS;
         self.missed_views += u32::from(postpones);
         postpones
     }

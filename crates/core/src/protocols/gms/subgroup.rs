@@ -3,7 +3,7 @@
 //! partition's *contribution*, and installs the merged view. The other members reply with their own
 //! digest entry.
 
-use super::ancestry::with_origin;
+use super::ancestry::{read_subgroup, with_origin};
 use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merge_probes::MergeProbes;
@@ -15,8 +15,8 @@ use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
 use crate::wire::{Extension, MergeId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Mark, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid,
-    View,
+    Cx, Digest, Dir, DropReason, Mark, MembershipEvent, Message, Mutant, Query, StabilityEvent,
+    Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -45,6 +45,11 @@ pub(super) enum Contribution {
 }
 
 impl Contribution {
+    /// Returns whether the digest entry of `member` is still missing.
+    fn awaits(&self, member: Uuid) -> bool {
+        matches!(self, Contribution::Collecting { missing, .. } if missing.contains(&member))
+    }
+
     /// Returns the deadline for digest entries, if they are still being collected.
     pub(super) fn until(&self) -> Option<Time> {
         match self {
@@ -143,8 +148,8 @@ impl Gms {
             && !matches!(self.role, Role::Leaving(_))
             && merge_request.is_none_or(|(_, request)| self.enter_subgroup(request));
         if !takes_part {
-            if let Some(id) = id {
-                cx.send_urgent(payload::digest_refusal(src, id));
+            if let (Some(id), Some((_, request))) = (id, merge_request) {
+                cx.send_urgent(self.digest_refusal(src, id, request));
             }
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
@@ -158,6 +163,21 @@ impl Gms {
             }
             None => cx.send_down(payload::digest_response(src, None, local, own)),
         }
+    }
+
+    /// Builds the refusal of the digest `request` of `src`. It names this member's view if the member may merely
+    /// have missed the view of the request.
+    fn digest_refusal(&self, src: Uuid, id: &MergeId, request: &Message) -> Message {
+        let mut refusal = payload::digest_refusal(src, id);
+        if let (Some(theirs), Some(ours)) = (read_subgroup(request), self.latest_view())
+            && ours.id.id < theirs.id
+            && matches!(self.role, Role::Member)
+            && !self.has_removed(src)
+            && !self.has_removed(theirs.creator)
+        {
+            refusal.headers.put_extension(Extension::Subgroup(ours.id.into()));
+        }
+        refusal
     }
 
     /// Answers a receipt request, unless RSVP reports the progress of this member to `src`.
@@ -179,8 +199,7 @@ impl Gms {
         cx: &mut Cx<'_>,
     ) {
         let merging = self.merging.as_ref().filter(|m| merge.is_none_or(|id| *id == m.id));
-        let is_awaited = matches!(merging.map(|m| &m.contribution),
-            Some(Contribution::Collecting { missing, .. }) if missing.contains(&src));
+        let is_awaited = merging.is_some_and(|m| m.contribution.awaits(src));
         match (payload::read_digest_of(&msg.body, src), merge) {
             (Some(pair), _) if is_awaited => self.record_digest(src, pair, cx),
             (Some(_), Some(id)) if self.is_member(src) => {
@@ -196,12 +215,27 @@ impl Gms {
     }
 
     /// Handles a GET_DIGEST_RSP with which `src` refuses to be merged in this subgroup.
-    pub(super) fn receive_digest_refusal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn receive_digest_refusal(&mut self, src: Uuid, refusal: &Message, cx: &mut Cx<'_>) {
         cx.mark_if(Mark::LeaderRefusesSubgroup, || {
             self.merging.as_ref().is_some_and(|m| m.leader == src)
         });
         self.slow_responders.record_refusal(src);
+        let is_awaited = self.merging.as_ref().is_some_and(|m| m.contribution.awaits(src));
+        let has_missed_view = read_subgroup(refusal).is_some();
+        if is_awaited && has_missed_view && self.outdated_reports.postpones_for_missed_view() {
+            self.withdraw_from_merge(cx);
+            // The leader notices the differing view again, which starts the next merge.
+            return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
+        }
         self.leave_out(src, cx);
+    }
+
+    /// Cancels the merge before the local partition has contributed, and tells the leader.
+    fn withdraw_from_merge(&mut self, cx: &mut Cx<'_>) {
+        if let Some(merging) = self.merging.as_ref().filter(|merging| merging.lead.is_none()) {
+            cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
+        }
+        self.cancel_merge(cx);
     }
 
     /// Ends the wait for digest entries. Members that have been silent meanwhile are left out of the merge, but
@@ -219,10 +253,7 @@ impl Gms {
             slow.into_iter().partition(|m| self.slow_responders.has_responded(*m));
         let responders: Vec<Uuid> = digest.iter().map(|(m, _)| m).collect();
         if !unconfirmed.is_empty() && self.slow_responders.postpone(&merging.id, &responders) {
-            if merging.lead.is_none() {
-                cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
-            }
-            return self.cancel_merge(cx);
+            return self.withdraw_from_merge(cx);
         }
         // As for a joiner, the other side can start at what this member has delivered. No later message is stable.
         for member in confirmed {
