@@ -1,7 +1,7 @@
 //! The cluster key in a simulation: the datagrams are sealed by the real code, and the key is rotated.
 //!
-//! Keys and sender ids come from the operating system. They change the bytes of a packet but not
-//! its length or its fate, so a seed still determines the run. TLS on connections is not simulated.
+//! Sender ids come from the operating system. They change the bytes of a packet but not its length
+//! or its fate, so a seed still determines the run. TLS on connections is not simulated.
 
 use super::{Cluster, SimEvent};
 use crate::addresses;
@@ -40,6 +40,13 @@ pub(super) fn source(host: Host, via: Via) -> SocketAddr {
     )
 }
 
+/// Returns the same key in every run. Random keys could have equal ids, which a keyring refuses.
+fn numbered_key(index: usize) -> ClusterKey {
+    let mut secret = [1; 32];
+    secret[..8].copy_from_slice(&(index as u64).to_be_bytes());
+    ClusterKey::from_bytes(secret)
+}
+
 impl Cluster {
     /// Returns the index of the key that `host` should use now, and generates all keys up to the next.
     fn due_key(&mut self, host: Host) -> usize {
@@ -47,7 +54,7 @@ impl Cluster {
         let due = ((self.now.since(Time::ZERO) + skew).as_nanos() / ROTATION_INTERVAL.as_nanos())
             as usize;
         while self.keys.len() < due + 2 {
-            self.keys.push(ClusterKey::generate().expect("the system should provide random bytes"));
+            self.keys.push(numbered_key(self.keys.len()));
         }
         due
     }
