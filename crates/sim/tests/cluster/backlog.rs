@@ -623,6 +623,15 @@ fn drop_views_to(c: &mut Cluster, member: &str) {
     c.add_rule(Rule::new(views, Action::Drop, None));
 }
 
+/// Keeps a merge leader from learning the views of `members`.
+fn drop_reports_of(c: &mut Cluster, members: &[&str]) {
+    for member in members {
+        let protocol = Some("MERGE3".to_owned());
+        let reports = Pattern { from: c.host(member), protocol, ..Pattern::default() };
+        c.add_rule(Rule::new(reports, Action::Drop, None));
+    }
+}
+
 /// B reports the view of its subgroup. Only A can send it the merged view.
 #[test]
 fn merged_view_that_is_late_at_one_member_causes_no_second_merge() {
@@ -675,11 +684,7 @@ fn merge_waits_for_a_member_that_has_missed_the_join_of_its_representative() {
     let mut races = 0;
     for seed in 1..=8 {
         let mut c = healed_group_with_a_missed_view(seed, plan);
-        for silent in ["A", "B"] {
-            let protocol = Some("MERGE3".to_owned());
-            let reports = Pattern { from: c.host(silent), protocol, ..Pattern::default() };
-            c.add_rule(Rule::new(reports, Action::Drop, None));
-        }
+        drop_reports_of(&mut c, &["A", "B"]);
         c.run_for(6 * SECOND);
         races += u32::from(has_reached_merge_step(&c, "E", "asked"));
         c.clear_rules();
@@ -722,6 +727,21 @@ fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
         let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
         assert!(c.run_until(20 * SECOND, has_merged), "seed {seed}: no merge");
     }
+}
+
+#[test]
+fn merge_is_not_cancelled_for_ever_for_a_member_that_never_learns_of_its_representative() {
+    let mut races = 0;
+    for seed in 1..=8 {
+        let mut c = healed_group_with_a_missed_view(seed, &StackPlan::udp());
+        drop_reports_of(&mut c, &["A", "B"]);
+        if c.run_until(10 * SECOND, |c| has_reached_merge_step(c, "E", "asked")) {
+            races += 1;
+            let has_merged = |c: &Cluster| c.view("C").is_some_and(|view| view.is_merge());
+            assert!(c.run_until(30 * SECOND, has_merged), "seed {seed}: no merge");
+        }
+    }
+    assert!(races > 0);
 }
 
 /// The merge request lists the members that A had when it reported its view.

@@ -93,7 +93,7 @@ impl Gms {
             return;
         }
         let has_missed_view = partitions.iter().any(|p| p.has_missed_a_view(&partitions));
-        if has_missed_view && self.outdated_reports.postpones_for_missed_view() {
+        if has_missed_view && self.outdated_reports.postpones_for_missed_view(cx.running_time()) {
             cx.mark(Mark::MergeAwaitsMissedView);
             cx.trace(|| Trace::Merge { step: "postponed" });
             self.resend_missed_view(&own, &partitions, cx);

@@ -2,11 +2,14 @@
 //! "Outdated reports"). The merged view would separate members that have never lost contact.
 
 use super::merge_plan::Partition;
-use crate::{Uuid, ViewId};
+use crate::{Time, Uuid, ViewId};
+use core::time::Duration;
 
-/// How many merges are postponed per view because a member has missed a view. Its link may have failed, and
+/// How long merges are postponed per view because a member has missed a view. Its link may have failed, and
 /// must not keep the partitions apart.
-const MAX_MISSED_VIEWS: u32 = 10;
+const MISSED_VIEW_WAIT: Duration = Duration::from_secs(10);
+/// How many are postponed regardless of that time, which may have begun with another member long ago.
+const MIN_POSTPONEMENTS: u32 = 3;
 /// How many merges are cancelled per view because another partition has changed its view. Steady restarts
 /// there would otherwise keep the partitions apart.
 const MAX_CHANGED_VIEWS: u32 = 3;
@@ -18,14 +21,17 @@ const MAX_REJECTIONS: u32 = 120;
 #[derive(Debug, Default)]
 pub(super) struct OutdatedReports {
     missed_views: u32,
+    /// When the first of those was postponed.
+    postponed_since: Option<Time>,
     changed_views: u32,
     rejections: u32,
 }
 
 impl OutdatedReports {
-    /// Returns whether to postpone a merge in which a member has missed a view.
-    pub(super) fn postpones_for_missed_view(&mut self) -> bool {
-        let postpones = self.missed_views < MAX_MISSED_VIEWS;
+    /// Returns whether to postpone a merge in which a member has missed a view. `now` is the running time.
+    pub(super) fn postpones_for_missed_view(&mut self, now: Time) -> bool {
+        let waited = now.since(*self.postponed_since.get_or_insert(now));
+        let postpones = waited < MISSED_VIEW_WAIT || self.missed_views < MIN_POSTPONEMENTS;
         self.missed_views += u32::from(postpones);
         postpones
     }

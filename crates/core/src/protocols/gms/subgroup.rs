@@ -222,7 +222,10 @@ impl Gms {
         self.slow_responders.record_refusal(src);
         let is_awaited = self.merging.as_ref().is_some_and(|m| m.contribution.awaits(src));
         let has_missed_view = read_subgroup(refusal).is_some();
-        if is_awaited && has_missed_view && self.outdated_reports.postpones_for_missed_view() {
+        if is_awaited
+            && has_missed_view
+            && self.outdated_reports.postpones_for_missed_view(cx.running_time())
+        {
             self.withdraw_from_merge(cx);
             // The leader notices the differing view again, which starts the next merge.
             return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
