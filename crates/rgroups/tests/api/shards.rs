@@ -788,6 +788,17 @@ fn errors_name_a_missing_store_quorum_or_host() {
 }
 
 #[test]
+fn client_finds_a_host_although_its_first_load_of_the_directory_has_timed_out() {
+    simulate(async |net| {
+        let client = COUNTERS.client(&join(builder(&net.host("early")).store_client()).await);
+        sleep(secs(30)).await;
+        let _voter = start_caller(&net).await;
+        let _host = Database::default().start(&net.host("A")).await;
+        assert_eq!(client.call(&1, ADD, &0).await, Ok(1));
+    });
+}
+
+#[test]
 fn dropped_client_lets_its_member_leave() {
     simulate(async |net| {
         let (caller, _client) = start_caller(&net).await;

@@ -147,6 +147,15 @@ fn replies_larger_than_the_credit_complete() {
     });
 }
 
+/// The reserve grows with the unread messages.
+#[test]
+fn replies_larger_than_the_credit_of_all_members_complete() {
+    for_each(&[Route::Raw, TOPIC], async |net, route| {
+        let replier = Replier { len: CREDITS * 7, ..Replier::new([route; 2]) };
+        assert_all_replies_arrive(&net, config(), 0.0, replier).await;
+    });
+}
+
 #[test]
 fn replies_that_no_member_reads_complete() {
     for_each(ALL, async |net, route| {
