@@ -143,6 +143,7 @@ fn write_event(w: &mut String, event: &EventKind, h: &History) -> std::fmt::Resu
         }
         EventKind::Topic(event) => write!(w, "topic: {event:?}"),
         EventKind::Map(entry) => write!(w, "map: {entry:?}"),
+        EventKind::Dropped(from) => write!(w, "lacks a message of {}", h.name_of(*from)),
         EventKind::NotUniform => write!(w, "uniform delivery is suspended until the next view"),
         EventKind::StateRequested(by) => {
             write!(w, "receives a state request from {}", h.name_of(*by))

@@ -61,6 +61,8 @@ pub enum Mark {
     LeavingLeaderCancelsMerge,
     /// The leader postpones a merge, because a member has missed a view and can still receive it.
     MergeAwaitsMissedView,
+    /// A merge is postponed for a member that has not responded and is not suspected.
+    MergeAwaitsSilentMember,
     /// The leader of a merge is in the view of a representative, and refuses its digest request.
     LeaderRefusesSubgroup,
     /// The leader of a merge, or a representative, has not answered the probes of the other.
@@ -87,9 +89,9 @@ pub enum Mark {
     MergeClearsSuspicion,
     /// A merged view ends GMS's own suspicion of a member of the same subgroup.
     MergeClearsBlocker,
-    /// An excluded member continues alone early, because it has suspects.
+    /// An excluded member starts its poll early, because it has suspects.
     SplitOffWithSuspects,
-    /// An excluded member continues alone early, because it has pending operations.
+    /// An excluded member starts its poll early, because it has pending operations.
     SplitOffWithPendingOperations,
     /// Without tail repair, `FlushIncomplete` names a sequencer that a merge replaces.
     ReplacedSequencerReported,
@@ -130,6 +132,8 @@ pub enum Mark {
     EarlyUnicastsExpired,
     /// An overdue acknowledgement causes a probe instead of a retransmission.
     OverdueUnicastProbed,
+    /// A receiver reports abandoned unicasts, because no view has marked their position.
+    AbandonedUnicastsReported,
     /// UNICAST4 counts a part of a streamed state towards the next acknowledgement.
     StateCountsTowardsAck,
 

@@ -251,7 +251,7 @@ impl Cluster {
                 self.deliver(incarnation, batch.into_list());
                 return None;
             }
-            AppEvent::Dropped { .. } => return None,
+            AppEvent::Dropped { from, route: None } => EventKind::Dropped(from),
             AppEvent::NotUniform => EventKind::NotUniform,
             AppEvent::Undelivered { by } => EventKind::Undelivered(by),
             AppEvent::View(v) => EventKind::View(v),

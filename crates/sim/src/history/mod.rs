@@ -235,6 +235,8 @@ pub enum EventKind {
     /// The application was notified that the remaining deliveries in this view are not guaranteed
     /// to be uniform.
     NotUniform,
+    /// The application was notified that a message of this sender is missing at this position.
+    Dropped(Uuid),
     /// The application started an operation on a counter of COUNTER.
     ObjectOpStarted(ObjectOperation),
     /// The counter operation completed with this value.

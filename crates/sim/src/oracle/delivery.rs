@@ -13,6 +13,7 @@ use super::validity::Obligations;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History, MessageId};
+use rgroups_core::types::capabilities::is_rgroups;
 use rgroups_core::{OpResult, Uuid, VecMap, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -214,7 +215,8 @@ fn from_members_only(h: &History, log: &MemberLog) -> Vec<Violation> {
 }
 
 /// [`Invariant::NoGaps`]: between two messages delivered in one epoch (a period in which the sender
-/// stays in the view, with no merge), no message sent in that epoch is missing.
+/// stays in the view, with no merge), no message sent in that epoch is missing. If only the sender has seen a
+/// separation, the receiver must have been told of the loss.
 fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Violation> {
     let mut last: VecMap<(Uuid, bool), &Delivered> = VecMap::new();
     let mut found = Vec::new();
@@ -232,9 +234,14 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
                 && if d.multicast { sent.to.is_none() } else { sent.is_addressed_to(log.id) }
                 && (sent.sender != log.incarnation || sent.loopback || sent.to.is_some())
                 && obligations.accepted.get(m).is_some_and(|at| {
-                    let exemption = separated.then_some(Exemption::SeparatedMembers);
-                    let exemption =
-                        exemption.or_else(|| obligations.exemption(*m, log.incarnation, *at, d.at));
+                    let exemption = if separated {
+                        Some(Exemption::SeparatedMembers)
+                    } else {
+                        obligations.exemption(*m, log.incarnation, *at, d.at).filter(|exemption| {
+                            *exemption != Exemption::SeparatedMembers
+                                || !lacks_report_of_loss(h, log, before, d)
+                        })
+                    };
                     let seen = obligations.transfers.seen_at(log.incarnation, d.at);
                     let exemption =
                         exemption.or(obligations.transfers.exemption(log.incarnation, *m, seen));
@@ -248,6 +255,16 @@ fn no_gap(h: &History, log: &MemberLog, obligations: &Obligations<'_>) -> Vec<Vi
         }
     }
     found
+}
+
+/// Returns whether the application was not told of a loss between two deliveries of one sender. Only rgroups
+/// members exchange such reports.
+fn lacks_report_of_loss(h: &History, log: &MemberLog, before: &Delivered, d: &Delivered) -> bool {
+    let mut between =
+        h.entries_of(log.incarnation).filter(|(at, _)| (before.at..d.at).contains(at));
+    is_rgroups(log.id)
+        && is_rgroups(d.from)
+        && !between.any(|(_, entry)| matches!(entry.event, EventKind::Dropped(of) if of == d.from))
 }
 
 /// [`Invariant::UnreliableOnce`]: an unreliable message is delivered at most once, unless the

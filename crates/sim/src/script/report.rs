@@ -64,6 +64,7 @@ fn is_significant(f: &HistoryEntry) -> bool {
         | EventKind::Topic(_)
         | EventKind::Map(_)
         | EventKind::NotUniform
+        | EventKind::Dropped(_)
         | EventKind::FlushStarted(..)
         | EventKind::FlushEnded(..)
         | EventKind::ProcessingFails(_)

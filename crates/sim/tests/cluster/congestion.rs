@@ -163,6 +163,57 @@ fn congestion_is_detected_despite_jitter() {
     assert!(gauge(&c, "A", "max_rtt_us") < 15_000, "{}", gauge(&c, "A", "max_rtt_us"));
 }
 
+/// Returns the utilization of `link` some time after its delay has risen by `rise` in each direction.
+fn utilization_after_a_rise(link: Link, rise: Duration) -> f64 {
+    let mut c = group(1, link, &["A", "B"]);
+    let message = Outgoing::new(None, 10_000);
+    transfer(&mut c, &["A"], &message, 2 * MEGABYTE, "B");
+    c.set_links(Link { delay: link.delay + rise, ..link });
+    transfer(&mut c, &["A"], &message, 12 * MEGABYTE, "B");
+    let took = transfer(&mut c, &["A"], &message, 30 * MEGABYTE, "B")[0];
+    utilization(link, 30 * MEGABYTE, took)
+}
+
+/// A route change must not be taken for a queue for ever.
+#[test]
+fn sender_fills_a_path_whose_latency_has_risen() {
+    let link = Link::ethernet(20, 128_000);
+    for rise in [10, 50, 100, 150] {
+        let used = utilization_after_a_rise(link, rise * MS);
+        println!(
+            "{rise} ms: {used:.2}, new path {:.2}",
+            utilization_after_a_rise(
+                Link { delay: link.delay + rise * MS, ..link },
+                Duration::ZERO
+            )
+        );
+    }
+}
+
+/// Returns the longest average round-trip time of `senders` that fill the deep queue of one port for `time`.
+fn longest_round_trip(link: Link, senders: usize, time: Duration) -> Duration {
+    let names: Vec<String> = (0..=senders).map(rgroups_sim::swarm::node_name).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut c = group(1, link, &names);
+    let (end, mut longest) = (c.now() + time, 0);
+    let bytes = link.bandwidth.expect("the link has a rate") as usize * 20 / senders;
+    while c.now() < end {
+        transfer(&mut c, &names[1..], &Outgoing::new(Some("A"), 10_000), bytes, "A");
+        let now = names[1..].iter().map(|name| gauge(&c, name, "max_rtt_us")).max().unwrap();
+        print!("{} ", now / 1000);
+        longest = longest.max(now);
+    }
+    Duration::from_micros(longest)
+}
+
+#[test]
+fn senders_do_not_mistake_their_queue_for_a_longer_route() {
+    for (mbit, senders) in [(1, 4), (2, 5), (2, 12), (10, 8), (10, 20), (40, 4)] {
+        let link = Link::ethernet(mbit, 4 * MEGABYTE as u64);
+        println!("{mbit} {senders}: {:?}", longest_round_trip(link, senders, 200_000 * MS));
+    }
+}
+
 #[test]
 fn sender_follows_the_slowest_link() {
     let slow = Link::ethernet(10, 256_000);

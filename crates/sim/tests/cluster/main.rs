@@ -12,6 +12,7 @@ mod exploration;
 mod failed_links;
 mod failure_detection;
 mod feedback;
+mod healing;
 mod host_faults;
 mod idle;
 mod invariants;

@@ -187,7 +187,8 @@ pub enum Extension {
     /// view and its ancestors, or else the group's first view.
     Origin(ViewRef),
     /// On the GET_DIGEST_REQ of a merge: the view of the sender's subgroup. On a refusal of that request: the
-    /// older view of a sender that may merely have missed it.
+    /// older view of a sender that may merely have missed it. On a GET_CURRENT_VIEW: the receiver should remove the
+    /// members that no longer have this view.
     Subgroup(ViewRef),
     /// On a VIEW_ACK for a new coordinator: the numbers of the latest views that added members, each
     /// with the seqno of the sender's last multicast before that view.
@@ -219,6 +220,14 @@ pub enum Extension {
         member: Uuid,
         /// The number of the sender's view, which has that member and lacks the receiver.
         view: u64,
+    },
+    /// As the first message of a unicast connection: the sender has abandoned an earlier one before all its
+    /// application messages were acknowledged.
+    UnicastsAbandoned {
+        /// The id of the earlier connection.
+        conn_id: i16,
+        /// The seqno of its last application message.
+        last: i64,
     },
     /// The contents of an envelope that is malformed, or has an unknown version or kind.
     #[serde(skip)]

@@ -91,6 +91,7 @@ impl Extension {
             Self::Session(_) => control("Session", ProtId::FORK),
             Self::MessagesAbandoned(_) => annotation("MessagesAbandoned", ProtId::GMS),
             Self::StillMember { .. } => control("StillMember", ProtId::VERIFY_SUSPECT2),
+            Self::UnicastsAbandoned { .. } => control("UnicastsAbandoned", ProtId::UNICAST3),
             Self::Unreadable(..) => control("Unreadable", ProtId::ENVELOPE),
         }
     }

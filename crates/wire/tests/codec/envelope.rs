@@ -119,6 +119,7 @@ fn vectors() -> Vec<(Extension, &'static str)> {
             "32 01 M 01 8202 12 01 05 08 01 07 01 M 07 01 01 06 ac02",
         ),
         (Extension::StillMember { member: MEMBER, view: 9 }, "33 M 09"),
+        (Extension::UnicastsAbandoned { conn_id: 3, last: 9 }, "34 06 12"),
     ]
 }
 

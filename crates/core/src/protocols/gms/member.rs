@@ -3,13 +3,16 @@
 
 use super::admissions::Admissions;
 use super::ancestry::{Descent, read_origin};
-use super::outdated_reports::OutdatedReports;
+use super::exclusion::Exclusion;
 use super::payload::{DeltaError, ViewAnnouncement};
+use super::postponements::Postponements;
 use super::slow_responders::SlowResponders;
 use super::unrepaired::report_unrepaired_tails;
 use super::urgent::send_with_urgent_copy;
 use super::view_recovery::ViewRecovery;
-use super::{Gms, MAX_EXCLUDED, MAX_REMOVED_SUSPECTS, Role, SUCCESSOR, VIEW_RECOVERY, payload};
+use super::{
+    EXCLUSION, Gms, MAX_EXCLUDED, MAX_REMOVED_SUSPECTS, Role, SUCCESSOR, VIEW_RECOVERY, payload,
+};
 use crate::types::capabilities::is_rgroups;
 use crate::wire::Extension;
 use crate::{
@@ -57,8 +60,9 @@ impl Gms {
             return self.reannounce_with_higher_number(id.id, cx);
         }
         if id.id <= current.id.id && !self.replaces_pending(&announced, cx.local()) {
-            // The view was retransmitted because the sender lacks this member's acknowledgement.
+            // The view answers a poll, or was retransmitted because the sender lacks this member's acknowledgement.
             if self.view.as_deref().is_some_and(|v| v.id == id) && !msg.is_multicast() {
+                self.exclusion.record_same_view(src);
                 cx.mark(Mark::RetransmittedViewAcknowledged);
                 send_with_urgent_copy(self.view_ack(src, id.id, true, cx.local()), cx);
             }
@@ -128,7 +132,7 @@ impl Gms {
             return;
         }
         self.view_requested_at = Some(cx.now);
-        cx.send_down(payload::view_request(src, ours.id));
+        cx.send_down(payload::view_request(src, Some(ours.id)));
     }
 
     /// Handles GET_CURRENT_VIEW.
@@ -136,6 +140,7 @@ impl Gms {
         let Some(view) = self.latest_view().cloned().filter(|v| v.contains(src)) else {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         };
+        self.poll_if_asked(src, msg, cx);
         let theirs = payload::read_view_id(&msg.body);
         if theirs.is_none_or(|theirs| theirs.id < view.id.id) {
             self.send_full_view(src, theirs.map(|id| id.id), cx);
@@ -171,6 +176,8 @@ impl Gms {
         self.view_requested_at = None;
         self.recovery = ViewRecovery::default();
         cx.disarm(VIEW_RECOVERY);
+        self.exclusion = Exclusion::default();
+        cx.disarm(EXCLUSION);
         cx.disarm(SUCCESSOR);
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
             self.end_round(cx);
@@ -204,7 +211,7 @@ impl Gms {
         self.overdue.retain(|m| view.contains(*m) && !view.is_merge());
         self.merge_backoff.on_view(view);
         self.slow_responders = SlowResponders::default();
-        self.outdated_reports = OutdatedReports::default();
+        self.postponements = Postponements::default();
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
         self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));

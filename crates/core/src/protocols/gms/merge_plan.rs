@@ -79,15 +79,24 @@ impl Partition {
         newer.any(|other| other.view.contains(self.representative))
     }
 
-    /// Returns whether a member can catch up without a merge: a newer view of `all` contains it, and another
-    /// member of this partition's view has installed that view.
-    pub(super) fn has_missed_a_view(&self, all: &[Partition]) -> bool {
+    /// Returns whether `member` of this partition can catch up without a merge: a newer view of `all` contains it,
+    /// and another member of this partition's view has installed that view.
+    fn has_missed_a_view(&self, member: Uuid, all: &[Partition]) -> bool {
         all.iter().any(|other| {
             other.view.id.id > self.view.id.id
-                && self.members.iter().any(|m| other.view.contains(*m))
+                && other.view.contains(member)
                 && other.members.iter().any(|m| self.view.contains(*m))
         })
     }
+}
+
+/// Returns the members that have [missed a view](Partition::has_missed_a_view).
+pub(super) fn members_with_a_missed_view(all: &[Partition]) -> Vec<Uuid> {
+    let mut members = Vec::new();
+    for partition in all {
+        members.extend(partition.members.iter().filter(|m| partition.has_missed_a_view(**m, all)));
+    }
+    members
 }
 
 /// Builds the merged view and digest from the representatives' responses. Returns `None` if the merge
@@ -185,11 +194,11 @@ mod tests {
     fn only_a_view_that_a_fellow_member_has_installed_counts_as_missed() {
         let has_missed = |old, new| {
             let all = partitions(&[report(1, 6, new), report(3, 5, old)], &[]);
-            all.iter().map(|p| p.has_missed_a_view(&all)).collect::<Vec<_>>()
+            members_with_a_missed_view(&all)
         };
-        assert_eq!(has_missed(&[2, 3], &[1, 2, 3]), [false, true]);
-        assert_eq!(has_missed(&[2, 3], &[1, 2]), [false, false], "3 has been excluded");
-        assert_eq!(has_missed(&[3], &[1, 2, 3]), [false, false], "3 accepts views of neither");
+        assert_eq!(has_missed(&[2, 3], &[1, 2, 3]), [id(3)]);
+        assert_eq!(has_missed(&[2, 3], &[1, 2]), [], "3 has been excluded");
+        assert_eq!(has_missed(&[3], &[1, 2, 3]), [], "3 accepts views of neither");
     }
 
     #[test]

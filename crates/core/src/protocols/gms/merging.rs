@@ -11,6 +11,7 @@
 use super::compatibility::MergeCandidates;
 use super::merge_plan::Partition;
 use super::merge_probes::MergeProbes;
+use super::postponements::Reason;
 use super::subgroup::Contribution;
 use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
@@ -92,8 +93,8 @@ impl Gms {
         if partitions.len() < 2 || merge_plan::leader(&partitions) != Some(local) {
             return;
         }
-        let has_missed_view = partitions.iter().any(|p| p.has_missed_a_view(&partitions));
-        if has_missed_view && self.outdated_reports.postpones_for_missed_view(cx.running_time()) {
+        let behind = merge_plan::members_with_a_missed_view(&partitions);
+        if self.postpones_merge(&behind, Reason::MissedView, cx) {
             cx.mark(Mark::MergeAwaitsMissedView);
             cx.trace(|| Trace::Merge { step: "postponed" });
             self.resend_missed_view(&own, &partitions, cx);
@@ -190,26 +191,44 @@ impl Gms {
         }
         let response = response.filter(|_| !rejected);
         let view = response.as_ref().map(|(view, _)| view.id);
-        if (rejected || view.is_some()) && self.must_start_again(src, view) {
-            self.cancel_merge(cx);
-            // The other partitions reply with their views, which starts the next merge.
-            return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
+        if (rejected || view.is_some()) && self.must_start_again(src, view, cx) {
+            return self.restart_merge(cx);
         }
         self.record_merge_response(src, response, cx);
     }
 
     /// Returns whether the merge rests on an outdated report of `representative`, which has responded with `view`
     /// or has rejected it.
-    fn must_start_again(&mut self, representative: Uuid, view: Option<ViewId>) -> bool {
+    fn must_start_again(
+        &mut self,
+        representative: Uuid,
+        view: Option<ViewId>,
+        cx: &Cx<'_>,
+    ) -> bool {
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
         let Some(lead) = lead.filter(|lead| lead.awaited.contains(&representative)) else {
             return false;
         };
-        let outdated = &mut self.outdated_reports;
-        match view {
-            Some(view) => outdated.cancels_on_response(&lead.partitions, representative, view),
-            None => outdated.cancels_on_rejection(&lead.partitions, representative),
+        let all = &lead.partitions;
+        let Some(reported) = all.iter().find(|p| p.representative == representative) else {
+            return false;
+        };
+        let reason = match view {
+            Some(view) if view != reported.view.id => Reason::ChangedView,
+            None if reported.is_lagging(all) => Reason::PendingView,
+            Some(_) | None => return false,
+        };
+        self.postpones_merge(&[representative], reason, cx)
+    }
+
+    /// Cancels the merge before the local partition is committed to it, and causes another attempt.
+    pub(super) fn restart_merge(&mut self, cx: &mut Cx<'_>) {
+        if let Some(merging) = self.merging.as_ref().filter(|merging| merging.lead.is_none()) {
+            cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
         }
+        self.cancel_merge(cx);
+        // The leader notices the differing views again.
+        cx.raise(Dir::Down, MembershipEvent::AnnounceView);
     }
 
     /// Records the contribution of a partition, or with `None` that it will not contribute.

@@ -13,11 +13,12 @@
 //! - [`member`]: receiving and installing views.
 //! - [`ancestry`]: which views are accepted, and what they mean for each peer.
 //! - [`view_recovery`], [`succession`]: recovery from missed views.
+//! - [`exclusion`]: continuing without the members that have excluded this one.
 //! - [`successor_check`]: passing over a successor that has no view.
 //! - [`leaving`], [`leave_responses`]: leaving the group.
 //! - [`eviction`]: removing another member on request.
-//! - [`merging`], [`merge_plan`], [`merge_probes`], [`subgroup`], [`slow_responders`]: merging
-//!   partitions.
+//! - [`merging`], [`merge_plan`], [`merge_probes`], [`subgroup`], [`slow_responders`],
+//!   [`postponements`]: merging partitions.
 //! - [`pending`]: views that wait for tail repair.
 //! - [`synchrony`]: view synchrony.
 //! - [`unrepaired`]: reporting view changes that tail repair does not cover.
@@ -32,6 +33,7 @@ mod batches;
 mod compatibility;
 mod coordinator;
 mod eviction;
+mod exclusion;
 mod holding;
 mod join_history;
 mod joining;
@@ -41,9 +43,9 @@ mod member;
 mod merge_plan;
 mod merge_probes;
 mod merging;
-mod outdated_reports;
 mod payload;
 mod pending;
+mod postponements;
 mod requests;
 mod slow_responders;
 mod subgroup;
@@ -62,6 +64,7 @@ use self::batches::{drop_multicasts, is_from_remote_site};
 use self::coordinator::AckRound;
 use self::eviction::Eviction;
 pub use self::eviction::{Departing, Evict, EvictOutcome, MAX_REASON, SERVICE};
+use self::exclusion::Exclusion;
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Limits, NonMemberUnicasts};
 use self::join_history::JoinHistory;
@@ -70,6 +73,7 @@ use self::leaving::Leave;
 use self::merge_probes::MergeBackoff;
 use self::merging::MergeState;
 use self::pending::PendingView;
+use self::postponements::Postponements;
 use self::requests::Requests;
 use self::slow_responders::SlowResponders;
 pub(crate) use self::synchrony::is_synchronous;
@@ -186,6 +190,8 @@ const VIEW_RECOVERY: TimerKey = TimerKey(6);
 const EVICT: TimerKey = TimerKey(7);
 /// Asks the successor of a failed coordinator whether it has a view.
 const SUCCESSOR: TimerKey = TimerKey(8);
+/// Ends the poll of a member that may have been excluded.
+const EXCLUSION: TimerKey = TimerKey(9);
 
 /// The GMS protocol. See the module documentation.
 #[derive(Debug, Default)]
@@ -236,6 +242,7 @@ pub struct Gms {
     merge_counter: i32,
     merge_backoff: MergeBackoff,
     slow_responders: SlowResponders,
+    postponements: Postponements,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
     /// Unicasts from senders that are not in the view yet.
@@ -244,7 +251,6 @@ pub struct Gms {
     excluded: Vec<Uuid>,
     /// The latest of them that this member has removed as suspects, or is about to, oldest first.
     removed_as_suspects: Vec<Uuid>,
-    outdated_reports: outdated_reports::OutdatedReports,
     /// The highest view number seen.
     highest_id: u64,
     /// As coordinator: whether this member has already announced a view, so that it can announce
@@ -254,6 +260,7 @@ pub struct Gms {
     view_requested_at: Option<Time>,
     /// State of the search for a missed view.
     recovery: ViewRecovery,
+    exclusion: Exclusion,
     counters: Counters,
 }
 
@@ -306,7 +313,9 @@ impl Gms {
 
     /// Clears all group state, before a join and after a leave. Keeps the role and the counters.
     fn reset(&mut self, cx: &mut Cx<'_>) {
-        for key in [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY, EVICT, SUCCESSOR] {
+        for key in
+            [JOIN, ACKS, LEAVE, BUNDLE, MERGE, HELD, VIEW_RECOVERY, EVICT, SUCCESSOR, EXCLUSION]
+        {
             cx.disarm(key);
         }
         self.abandon_evictions(None, &SendRefusal::Closed, cx);
@@ -564,6 +573,7 @@ impl Protocol for Gms {
             VIEW_RECOVERY => self.request_newer_view(cx),
             EVICT => self.advance_evictions(cx),
             SUCCESSOR => self.check_successor(cx),
+            EXCLUSION => self.end_poll(cx),
             HELD => {
                 let pending = self.pending.as_ref().map(|pending| pending.view());
                 self.counters.held_dropped += self.held.expire(pending, cx.now) as u64;
@@ -637,6 +647,7 @@ impl Protocol for Gms {
         check.timer(matches!(self.role, Role::Leaving(_)), LEAVE, "the leave");
         check.timer(self.acks.is_some(), ACKS, "view acknowledgements");
         check.timer(self.merging.is_some(), MERGE, "the merge");
+        check.timer(self.exclusion.is_polling(), EXCLUSION, "the poll for the same view");
         check.timer(self.held.bytes() > 0, HELD, "unicasts of non-members");
         check.timer(!self.evictions.is_empty(), EVICT, "evictions");
         if let Some(view) = &self.view {

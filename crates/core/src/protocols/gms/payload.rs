@@ -142,10 +142,10 @@ pub(super) fn view_ack(to: Uuid, view: u64) -> Message {
     ack
 }
 
-/// Builds a request for the current view, to be answered only if it differs from `ours`.
-pub(super) fn view_request(to: Uuid, ours: ViewId) -> Message {
+/// Builds a request for the current view, to be answered unless that is `ours`.
+pub(super) fn view_request(to: Uuid, ours: Option<ViewId>) -> Message {
     let mut b = BytesMut::new();
-    b.opt(Some(&ours.to_wire()));
+    b.opt(ours.map(|id| id.to_wire()).as_ref());
     let flags = Flags::OOB | Flags::NO_FC;
     message(Some(to), header(GmsKind::GetCurrentView), Body::bytes(b.freeze()), flags)
 }

@@ -1,17 +1,13 @@
 //! Keeps a live member in its subgroup although its digest entry is late.
 //!
 //! A merged view without that member would separate it from its peers, and lose the messages between them.
-//! The representative therefore cancels the merge, and remembers the response when it arrives. In the next
+//! The representative therefore [postpones](super::postponements) the merge, and remembers the response when it arrives. In the next
 //! merge, that response shows that the member belongs to the subgroup.
 
 use crate::Uuid;
 use crate::wire::MergeId;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-
-/// How many merges are cancelled per view. A live member may never respond, if its link has failed in one
-/// direction.
-const MAX_POSTPONEMENTS: usize = 3;
 
 /// The merges that were cancelled for slow members of the installed view.
 #[derive(Debug, Default)]
@@ -22,15 +18,10 @@ pub(super) struct SlowResponders {
 }
 
 impl SlowResponders {
-    /// Records that `merge` is cancelled after `responders` have responded. Returns `false` instead if too many
-    /// have been.
-    pub(super) fn postpone(&mut self, merge: &MergeId, responders: &[Uuid]) -> bool {
-        let may_postpone = self.postponed.len() < MAX_POSTPONEMENTS;
-        if may_postpone {
-            self.postponed.push(merge.clone());
-            self.responded.extend(responders);
-        }
-        may_postpone
+    /// Records that `merge` is cancelled after `responders` have responded.
+    pub(super) fn record_postponement(&mut self, merge: MergeId, responders: &[Uuid]) {
+        self.postponed.push(merge);
+        self.responded.extend(responders);
     }
 
     /// Records a response that arrives after `merge` has stopped waiting for it.

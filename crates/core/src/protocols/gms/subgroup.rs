@@ -8,6 +8,7 @@ use super::compatibility::MergeCandidates;
 use super::member::ReceiveWindowUpdate;
 use super::merge_probes::MergeProbes;
 use super::merging::{MergeLeader, MergeState, share_addresses};
+use super::postponements::Reason;
 use super::urgent::send_with_urgent_copy;
 use super::{Gms, Role, payload};
 use crate::stack::event::AckEvent;
@@ -15,8 +16,8 @@ use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
 use crate::wire::{Extension, MergeId, SeqnoPair};
 use crate::{
-    Cx, Digest, Dir, DropReason, Mark, MembershipEvent, Message, Mutant, Query, StabilityEvent,
-    Time, Trace, Uuid, View,
+    Cx, Digest, Dir, DropReason, Mark, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid,
+    View,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -37,8 +38,6 @@ pub(super) enum Contribution {
         /// When the request is repeated, unless it has been.
         repeat_at: Option<Time>,
         until: Time,
-        /// When the request was sent, in [running time](Cx::running_time).
-        began: Time,
     },
     /// Submitted to the leader; waiting for the merged view.
     Submitted,
@@ -103,7 +102,6 @@ impl Gms {
             missing: members,
             repeat_at: Some(cx.now + self.config.merge_timeout / divisor),
             until: cx.now + self.config.merge_timeout / 2,
-            began: cx.running_time(),
         };
         let probes = MergeProbes::new(self.config.merge_timeout, cx.now);
         self.merging = Some(MergeState { id, leader, contribution, lead, give_up_at, probes });
@@ -222,43 +220,34 @@ impl Gms {
         self.slow_responders.record_refusal(src);
         let is_awaited = self.merging.as_ref().is_some_and(|m| m.contribution.awaits(src));
         let has_missed_view = read_subgroup(refusal).is_some();
-        if is_awaited
-            && has_missed_view
-            && self.outdated_reports.postpones_for_missed_view(cx.running_time())
-        {
-            self.withdraw_from_merge(cx);
-            // The leader notices the differing view again, which starts the next merge.
-            return cx.raise(Dir::Down, MembershipEvent::AnnounceView);
+        if is_awaited && has_missed_view && self.postpones_merge(&[src], Reason::MissedView, cx) {
+            return self.restart_merge(cx);
         }
         self.leave_out(src, cx);
     }
 
-    /// Cancels the merge before the local partition has contributed, and tells the leader.
-    fn withdraw_from_merge(&mut self, cx: &mut Cx<'_>) {
-        if let Some(merging) = self.merging.as_ref().filter(|merging| merging.lead.is_none()) {
-            cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
-        }
-        self.cancel_merge(cx);
-    }
-
-    /// Ends the wait for digest entries. Members that have been silent meanwhile are left out of the merge, but
-    /// [slow ones](super::slow_responders) are not.
+    /// Ends the wait for digest entries. Members that failure detection suspects are left out of the merge, but
+    /// [slow or paused ones](super::slow_responders) are not.
     pub(super) fn contribution_timed_out(&mut self, cx: &mut Cx<'_>) {
-        let Some(merging) = &mut self.merging else { return };
-        let Contribution::Collecting { digest, missing, began, .. } = &mut merging.contribution
-        else {
+        let Some(merging) = &self.merging else { return };
+        let Contribution::Collecting { digest, missing, .. } = &merging.contribution else {
             return;
         };
-        let is_alive = |m: &Uuid| cx.ask_below(|reply| Query::LastSeen(*m, reply)) > Some(*began);
-        let slow: Vec<Uuid> =
-            missing.iter().copied().filter(|m| is_rgroups(*m) && is_alive(m)).collect();
+        let suspects = cx.ask_below(|reply| Query::Suspects(reply)).unwrap_or_default();
+        let is_suspected = |m: &Uuid| suspects.iter().any(|s| s.member == *m);
+        let slow = missing.iter().copied().filter(|m| *m != cx.local() && !is_suspected(m));
         let (confirmed, unconfirmed): (Vec<Uuid>, Vec<Uuid>) =
-            slow.into_iter().partition(|m| self.slow_responders.has_responded(*m));
+            slow.partition(|m| self.slow_responders.has_responded(*m));
         let responders: Vec<Uuid> = digest.iter().map(|(m, _)| m).collect();
-        if !unconfirmed.is_empty() && self.slow_responders.postpone(&merging.id, &responders) {
-            return self.withdraw_from_merge(cx);
+        let id = merging.id.clone();
+        if self.postpones_merge(&unconfirmed, Reason::NoResponse, cx) {
+            cx.mark(Mark::MergeAwaitsSilentMember);
+            self.slow_responders.record_postponement(id, &responders);
+            return self.restart_merge(cx);
         }
         // As for a joiner, the other side can start at what this member has delivered. No later message is stable.
+        let contribution = self.merging.as_mut().map(|m| &mut m.contribution);
+        let Some(Contribution::Collecting { digest, .. }) = contribution else { return };
         for member in confirmed {
             let window = cx.ask_below(|reply| Query::DigestOf(member, reply));
             if let Some(pair) = window.and_then(|window| window.get(member)) {

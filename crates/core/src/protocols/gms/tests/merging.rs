@@ -269,7 +269,7 @@ fn merge_missed_by_four() -> Cluster {
 fn missed_merged_view_precedes_its_successor() {
     let mut c = merge_missed_by_four();
     // Member 1 is not in the view of 4, so 4 accepts views only from 3.
-    let merge = payload::view_request(id(3), c.view(4).id).wire;
+    let merge = payload::view_request(id(3), Some(c.view(4).id)).wire;
     c.at(3).arrive(4, merge);
     let sent: Vec<_> =
         c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into())).collect();
@@ -291,7 +291,7 @@ fn known_merged_view_is_not_retransmitted() {
         AppEvent::View(v) if v.is_merge() => Some(v.id),
         _ => None,
     });
-    c.at(3).arrive(4, payload::view_request(id(3), merge.unwrap()).wire);
+    c.at(3).arrive(4, payload::view_request(id(3), Some(merge.unwrap())).wire);
     let sent = c.at(3).sent().into_iter().filter(|m| m.dest == Some(id(4).into()));
     assert_eq!(sent.count(), 1);
 }

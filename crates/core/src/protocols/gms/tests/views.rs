@@ -146,7 +146,7 @@ fn malformed_gms_payloads_are_ignored() {
     for body in [wire::Body::Empty, wire::Body::bytes(Vec::from([0xff; 40]))] {
         for kind in [
             super::view_ack(id(2)),
-            payload::view_request(id(2), view(0, &[1]).id),
+            payload::view_request(id(2), Some(view(0, &[1]).id)),
             payload::view_multicast(&view(9, &[1]), None),
         ] {
             let mut m = kind.wire;

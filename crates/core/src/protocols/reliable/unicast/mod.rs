@@ -30,7 +30,7 @@ use crate::wire::{Body, Flags, Header, ProtId};
 use crate::{
     AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, FrequentEvents, Group,
     Interests, Mark, MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, Spec,
-    Time, TimerKey, Traffic, Uuid, VecMap, View, wire,
+    Time, TimerKey, Traffic, Uuid, VecMap, View, ViewChange, wire,
 };
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -38,7 +38,7 @@ use alloc::vec::Vec;
 use capacity::Backpressure;
 use early_messages::EarlyMessages;
 use receive::ReceiveConnection;
-use send::SendConnection;
+use send::{AbandonedConnection, SendConnection};
 
 /// Timer for removing expired connections and early messages.
 const REAP: TimerKey = TimerKey(3);
@@ -53,8 +53,8 @@ pub struct ReliableUnicast {
     backpressure: Option<Backpressure>,
     /// The outgoing connections, by peer.
     sends: VecMap<Uuid, SendConnection>,
-    /// The id of the last outgoing connection to each peer that was dropped with unacknowledged messages.
-    abandoned: VecMap<Uuid, i16>,
+    /// The last outgoing connection to each peer that was dropped with unacknowledged messages.
+    abandoned: VecMap<Uuid, AbandonedConnection>,
     /// The incoming connections, by peer.
     receives: VecMap<Uuid, ReceiveConnection>,
     /// The incoming connections that have expired most recently, oldest first. They hold no messages.
@@ -191,7 +191,7 @@ impl ReliableUnicast {
     }
 
     /// Updates the connection states for a new view.
-    fn install(&mut self, v: &Arc<View>, now: Time) {
+    fn install(&mut self, v: &ViewChange, now: Time) {
         self.limit_idle_sends(v, now);
         let left =
             |m: &Uuid| !v.contains(*m) && self.view.as_ref().is_some_and(|old| old.contains(*m));
@@ -203,10 +203,17 @@ impl ReliableUnicast {
             let over = left(m) && conn.is_busy();
             if over {
                 self.counters.abandoned_messages += conn.window.messages();
-                self.abandoned.insert(*m, conn.conn_id);
+                self.abandoned.insert(*m, conn.abandon());
             }
             !over
         });
+        for (m, conn) in &mut self.receives {
+            // The messages of a non-member wait in GMS, and follow the view that it returns with.
+            let was_member = self.view.as_ref().is_some_and(|old| old.contains(*m));
+            if was_member && !v.keeps(*m) {
+                conn.separated_after = Some(conn.window.delivered());
+            }
+        }
         let states = self.sends.iter_mut().map(|(m, c)| (m, &mut c.state));
         let states = states.chain(self.receives.iter_mut().map(|(m, c)| (m, &mut c.state)));
         for (m, state) in states {

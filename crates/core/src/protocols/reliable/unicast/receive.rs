@@ -8,6 +8,7 @@ use super::super::{retransmit, syncs};
 use super::{ConnectionState, ReliableUnicast, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
+use crate::stack::tombstone;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
 use crate::wire::{Extension, Flags, Header, ProtId};
@@ -29,6 +30,8 @@ pub(super) struct ReceiveConnection {
     pub(super) conn_id: i16,
     /// The reply to [`Query::RefusedUpTo`].
     pub(super) refused_up_to: Option<i64>,
+    /// The last seqno that was delivered before the latest view that separated the peer from this member.
+    pub(super) separated_after: Option<i64>,
     /// Partly received synchronous messages.
     sync_arrivals: SyncArrivalTracker,
     /// Whether the current batch contained a synchronous message.
@@ -70,6 +73,14 @@ impl ReceiveConnection {
             self.window.check_invariants(check);
         }
         self.ack_tracker.check_invariants(check);
+    }
+
+    /// Returns whether the application lacks messages of the abandoned connection `conn_id`, up to `last`, and no
+    /// view has marked their position. This is the latest connection that the peer is known to have used.
+    fn has_unmarked_loss(&self, conn_id: i16, last: i64) -> bool {
+        let delivered = self.window.delivered();
+        let has_all = self.conn_id == conn_id && delivered >= last;
+        !has_all && self.separated_after != Some(delivered)
     }
 
     /// Returns the number of messages that are being requested.
@@ -314,8 +325,15 @@ impl ReliableUnicast {
             used_at: cx.now,
             ..ReceiveConnection::default()
         };
-        self.receives.insert(peer, conn);
-        let deliver = self.accept(peer, seqno, m, cx);
+        let previous = self.receives.insert(peer, conn);
+        let mut deliver = self.accept(peer, seqno, m, cx);
+        if let Some(&Extension::UnicastsAbandoned { conn_id, last }) =
+            m.headers.extension_of(ProtId::UNICAST3)
+        {
+            deliver &= previous.is_none_or(|previous| previous.has_unmarked_loss(conn_id, last));
+            cx.mark_if(Mark::AbandonedUnicastsReported, || deliver);
+            tombstone::make(peer, m);
+        }
         for (seqno, mut m) in self.early_messages.take(peer, conn_id) {
             if !hold.admits(&m) {
                 cx.drop_from_peer(DropReason::OverLimit, Some(peer));

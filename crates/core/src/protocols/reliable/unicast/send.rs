@@ -15,7 +15,7 @@ use crate::stack::query::Outstanding;
 use crate::types::capabilities;
 use crate::types::message::is_membership_message;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Extension, Flags, Header, SeqnoList};
+use crate::wire::{Body, Extension, Flags, Header, Hints, ProtId, SeqnoList};
 use crate::{
     AckEvent, Cx, Dir, DropReason, Duration, Group, Mark, Message, MessageRun, RunFlow, Time,
     Trace, Uuid, ViewChange, wire,
@@ -65,6 +65,16 @@ pub(super) struct SendConnection {
     lossy_until: Time,
     /// If this member is leaving, the sequence number that the peer must acknowledge first.
     awaited: Option<i64>,
+    /// The seqno of the last message whose loss the peer's application must learn of, or 0.
+    last_application_seqno: i64,
+}
+
+/// An outgoing connection that was dropped with unacknowledged messages.
+#[derive(Debug)]
+pub(super) struct AbandonedConnection {
+    conn_id: i16,
+    /// The seqno of its last application message, if that may be lost and the peer has not been told yet.
+    unreported: Option<i64>,
 }
 
 impl SendConnection {
@@ -120,6 +130,15 @@ impl SendConnection {
     /// abandoned.
     pub(super) fn is_busy(&self) -> bool {
         self.has_unacknowledged() || !self.partly_sent.is_empty()
+    }
+
+    /// Returns what is remembered of this connection once it is dropped.
+    pub(super) fn abandon(&self) -> AbandonedConnection {
+        // The rest of a partly sent message would have had the next seqno.
+        let next = self.window.received().wrapping_add(1);
+        let last = if self.partly_sent.is_empty() { self.last_application_seqno } else { next };
+        let unreported = Some(last).filter(|last| *last > self.window.low());
+        AbandonedConnection { conn_id: self.conn_id, unreported }
     }
 
     /// Returns the number of messages that the peer must still acknowledge before this member
@@ -184,8 +203,33 @@ impl ReliableUnicast {
         }
     }
 
+    /// Opens the next connection to `peer` with a report of the application messages that the previous one has
+    /// abandoned, if there are any. Later messages can reach the peer's application before its merged view.
+    #[cold]
+    fn report_abandoned(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let Some(abandoned) = self.abandoned.get_mut(&peer) else { return };
+        let Some(last) = abandoned.unreported.take().filter(|_| capabilities::is_rgroups(peer))
+        else {
+            return;
+        };
+        let report = Extension::UnicastsAbandoned { conn_id: abandoned.conn_id, last };
+        let report = wire::Message::unicast(peer, Body::Empty)
+            .with_flags(Flags::NO_FC)
+            .with_extension(report);
+        let mut report = Message::from(wire::Message { hints: Hints::CONTROL, ..report });
+        self.assign_seqno(peer, &mut report, cx);
+        if let Some(conn) = self.sends.get_mut(&peer) {
+            // If this connection is abandoned too, the report must be repeated.
+            conn.last_application_seqno = conn.window.received();
+        }
+        cx.send_down(report);
+    }
+
     /// Assigns the next sequence number to a message to `peer` and retains a copy.
     pub(super) fn assign_seqno(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) {
+        if !self.abandoned.is_empty() {
+            self.report_abandoned(peer, cx);
+        }
         let (id, next_conn_id) = (self.settings.id, &mut self.next_conn_id);
         let conn = self.sends.entry(peer).or_insert_with(|| {
             let conn_id = *next_conn_id;
@@ -199,6 +243,10 @@ impl ReliableUnicast {
             let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };
             m.headers.put(id, Header::Unicast(header));
         });
+        // SEQUENCER forwards a lost message again.
+        if msg.serial != 0 && msg.headers.get(ProtId::SEQUENCER).is_none() {
+            conn.last_application_seqno = seqno;
+        }
         if !capabilities::is_rgroups(peer) {
             conn.syncs.note(&msg.wire, seqno);
         } else if !is_membership_message(msg) {
@@ -234,6 +282,9 @@ impl ReliableUnicast {
         }
         let first = conn.window.append_run(self.settings.id, run);
         run.numbers = Some((self.settings.id, first));
+        if run.serial != 0 {
+            conn.last_application_seqno = conn.window.received();
+        }
         if capabilities::is_rgroups(to) {
             conn.schedule_probes(cx);
         }
@@ -328,7 +379,7 @@ impl ReliableUnicast {
     /// Tells a member that has returned to stop requesting the messages that were abandoned at its
     /// exclusion.
     fn close_abandoned(&self, peer: Uuid, cx: &mut Cx<'_>) {
-        let Some(&conn_id) = self.abandoned.get(&peer) else { return };
+        let Some(&AbandonedConnection { conn_id, .. }) = self.abandoned.get(&peer) else { return };
         if cx.is_member(peer) && capabilities::is_rgroups(peer) {
             let close = self.control(peer, Flags::NO_FC, UnicastHeader::Close { conn_id });
             // A queued first message that it overtook would open the connection again.
@@ -348,7 +399,7 @@ impl ReliableUnicast {
             }
             if !cx.is_member(*peer) && cx.now.since(conn.oldest_unacked_since) >= give_up {
                 self.counters.abandoned_messages += conn.window.messages();
-                self.abandoned.insert(*peer, conn.conn_id);
+                self.abandoned.insert(*peer, conn.abandon());
                 return false;
             }
             waiting = true;

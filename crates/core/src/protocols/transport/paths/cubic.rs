@@ -246,7 +246,7 @@ mod tests {
 
     fn rtt_of(samples: &[u64]) -> RttEstimator {
         let mut rtt = RttEstimator::default();
-        samples.iter().for_each(|micros| rtt.update(Duration::from_micros(*micros)));
+        samples.iter().for_each(|micros| rtt.update(Duration::from_micros(*micros), Time::ZERO));
         rtt
     }
 

@@ -10,14 +10,22 @@
 //!
 //! The other flows may follow the same rule, as the paths of one sender do. They would outbid each
 //! other until the queue delays control traffic by seconds, so the target has a ceiling.
+//!
+//! The delay may instead be that of a longer route. The path then raises its minimum round-trip time.
+//! That could be a mistake, so the target shrinks by the same amount, down to a margin that is much
+//! smaller than one reduction. Flows that mistake each other's queue for the route thus cannot outbid
+//! each other either, and the next reduction lowers the minimum again.
 
 use super::cubic::MIN_WINDOW;
 use super::feedback::Acked;
+use super::rtt::Baseline;
 use crate::Time;
 use core::time::Duration;
 
 /// The target for the queueing delay, unless half the minimum round-trip time or the jitter is longer.
 const TARGET: Duration = Duration::from_millis(2);
+/// The minimum round-trip time divided by this is the least target after that minimum was raised.
+const MARGIN_DIVISOR: u32 = 16;
 /// How long the delay must stay above the target. Shorter peaks are bursts or scheduling noise.
 const INTERVAL: Duration = Duration::from_millis(20);
 /// How long the delay must stay above the target at the smallest window to prove competition.
@@ -36,6 +44,15 @@ const FOREIGN_CEILING: Duration = Duration::from_millis(200);
 /// The limit that a flow claims when it starts to compete, in smallest windows. The loss-based window
 /// may be far too large, because a long queue drops nothing.
 const COMPETING_WINDOWS: u64 = 16;
+
+/// What an acknowledgement has shown about the delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// A smaller window would remove any excess delay, as far as is known.
+    Controlled,
+    /// The delay persists at the smallest window, so other flows or a longer route cause it.
+    Persistent,
+}
 
 /// The delay-based limit of one peer's window.
 #[derive(Debug, Default)]
@@ -87,20 +104,22 @@ impl DelayLimit {
     pub(super) fn on_ack(
         &mut self,
         acked: &Acked,
-        min_rtt: Duration,
-        jitter: Duration,
+        baseline: Baseline,
         window: u64,
         now: Time,
-    ) {
+    ) -> Verdict {
+        let Baseline { min: min_rtt, rise, jitter } = baseline;
         self.raised.take_if(|(_, until)| now >= *until);
-        let target = self.raised.map_or(TARGET.max(min_rtt / 2), |(target, _)| target);
+        // This target and the ceilings are relative to the lowest round-trip time ever.
+        let nominal = self.raised.map_or(TARGET.max((min_rtt - rise) / 2), |(target, _)| target);
+        let target = nominal.saturating_sub(rise).max(TARGET).max(min_rtt / MARGIN_DIVISOR);
         let delay = acked.rtt.saturating_sub(min_rtt);
         if delay <= target.max(jitter) {
             if let State::Claiming { claim } = self.state
                 && self.limit < claim
             {
                 self.limit += acked.bytes.min(window);
-                return;
+                return Verdict::Controlled;
             }
             let additive = self.segment * acked.bytes.min(window) / window;
             // An empty queue shows spare capacity, so grow by an eighth per round trip.
@@ -111,13 +130,14 @@ impl DelayLimit {
             };
             self.limit = self.limit.saturating_add(growth);
             self.state = State::BelowTarget;
-            return;
+            return Verdict::Controlled;
         }
         let minimum = MIN_WINDOW.max(2 * self.segment);
         if delay > target + CEILING {
             // A reduction takes two round trips, in which slow start would quadruple a long queue.
             self.limit = self.limit.min(window.max(minimum));
         }
+        let mut verdict = Verdict::Controlled;
         self.state = match self.state {
             State::BelowTarget | State::Claiming { .. } => {
                 State::AboveTarget { reduce_from: now + INTERVAL }
@@ -131,21 +151,25 @@ impl DelayLimit {
                 let within_ceiling = (window as f64 * factor) as u64;
                 self.limit = (window * 7 / 10).min(within_ceiling).max(minimum);
                 if self.limit == minimum {
-                    self.on_minimum_reached(target, now);
+                    self.on_minimum_reached(nominal, now);
                 }
                 State::AboveTarget { reduce_from: now }
             }
             State::AboveTarget { .. } => State::AtMinimum { since: now, lowest: delay },
             State::AtMinimum { since, lowest } => {
-                let (patience, ceiling) = if target < CEILING {
+                let (patience, ceiling) = if nominal < CEILING {
                     (COMPETITION_AFTER, CEILING)
                 } else {
                     (FOREIGN_COMPETITION_AFTER, FOREIGN_CEILING)
                 };
-                if now.since(since) < patience || target >= ceiling {
+                if now.since(since) >= patience {
+                    verdict = Verdict::Persistent;
+                }
+                if verdict == Verdict::Controlled || nominal >= ceiling {
                     self.limit = minimum;
                     State::AtMinimum { since, lowest: lowest.min(delay) }
                 } else {
+                    let lowest = lowest + rise;
                     self.raised = Some(((lowest * 13 / 10).min(ceiling), now + RAISED_FOR));
                     let claim = COMPETING_WINDOWS * minimum;
                     self.limit = if lowest < CEILING { claim } else { minimum };
@@ -153,6 +177,7 @@ impl DelayLimit {
                 }
             }
         };
+        verdict
     }
 }
 
@@ -172,7 +197,7 @@ mod tests {
             now += rtt;
             let acked =
                 Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
-            limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
+            limit.on_ack(&acked, Baseline::default(), bytes, now);
         }
         total / 500
     }
@@ -193,7 +218,7 @@ mod tests {
                 let bytes = window(limit);
                 let acked =
                     Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
-                limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
+                limit.on_ack(&acked, Baseline::default(), bytes, now);
             }
         }
         assert!(longest < Duration::from_millis(60), "{longest:?}");
@@ -212,7 +237,7 @@ mod tests {
                 now += rtt;
                 let acked =
                     Acked { sent_after, rtt, bytes, packets: 0, missing: None, in_flight: bytes };
-                limit.on_ack(&acked, Duration::ZERO, Duration::ZERO, bytes, now);
+                limit.on_ack(&acked, Baseline::default(), bytes, now);
             }
         }
     }

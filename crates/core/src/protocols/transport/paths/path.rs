@@ -3,7 +3,7 @@
 
 use super::TrafficKind;
 use super::cubic::{Cubic, LossClassifier, MIN_WINDOW};
-use super::delay::DelayLimit;
+use super::delay::{DelayLimit, Verdict};
 use super::feedback::{Acked, Feedback};
 use super::mtu::MtuDiscovery;
 use super::probe::Report;
@@ -181,17 +181,22 @@ impl Path {
     ) -> bool {
         let Some(feedback) = &mut self.feedback[kind as usize] else { return false };
         let Some(acked) = feedback.on_response(seq, report, &self.rtt, now) else { return false };
-        self.rtt.update(acked.rtt);
+        self.rtt.update(acked.rtt, now);
         self.unicast_queue.limits = None;
         // On loopback and for JGroups members, the delay is mostly that of the receiving process.
-        if let (Some(min_rtt), Some(_)) = (self.rtt.min(), &self.mtu) {
+        if let (Some(mut baseline), Some(_)) = (self.rtt.baseline(), &self.mtu) {
             // The slowest responses are overtaken and give no sample, so reordering hides jitter.
-            let reorders = self.loss_detector.reordering_window() > 0;
-            let jitter = if reorders { self.rtt.jitter() * 2 } else { self.rtt.jitter() };
+            if self.loss_detector.reordering_window() > 0 {
+                baseline.jitter *= 2;
+            }
             // A smaller window does not shorten the time for which a process waits for the CPU.
             let in_sockets = input_delay + report.map_or(Duration::ZERO, |r| r.input_delay);
             let in_network = Acked { rtt: acked.rtt.saturating_sub(in_sockets), ..acked };
-            self.delay.on_ack(&in_network, min_rtt, jitter, self.window(), now);
+            let verdict = self.delay.on_ack(&in_network, baseline, self.window(), now);
+            if verdict == Verdict::Persistent && self.rtt.raise_min() {
+                // The new minimum may hide a queue, like that of a new path.
+                self.loss = LossClassifier::default();
+            }
         }
         if let Some(report) = report {
             self.receive_window = report.receive_window.into();
