@@ -66,18 +66,23 @@ pub enum Event {
     /// view with this member are certain to deliver them; or the view contains JGroups members,
     /// which do not report the messages that they have.
     NotUniform,
-    /// Reliable messages were dropped because this member read too slowly and more than
-    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) was queued. Only a sender that ignores
-    /// backpressure can cause it: a JGroups member that sets `NO_FC`, or a stack without flow
-    /// control. The event follows the messages that were queued at the time.
+    /// Reliable messages of a sender are missing. The event takes their place among that sender's
+    /// messages. There are these causes:
     ///
-    /// It is also raised for multicasts that a fetched state lacks although it contains later ones
-    /// of the same sender, because they can no longer be delivered in order, and for a Java member's
-    /// multicast that the state lacks and whose first fragments preceded this member's join.
+    /// - This member read too slowly, and more than
+    ///   [`inbound_limit`](crate::ChannelBuilder::inbound_limit) was queued. Only a sender that ignores
+    ///   backpressure can cause that: a JGroups member that sets `NO_FC`, or a stack without flow control.
+    /// - The sender had excluded this member, and no merged view marks the position of the loss.
+    /// - A protocol dropped the message, for example because it exceeds
+    ///   `COMPRESS.max_decompressed_size`. If its topic was unreadable, it may not have been a raw message.
+    /// - A fetched state lacks the multicasts although it contains later ones of the same sender, so they
+    ///   can no longer be delivered in order. The same holds for a Java member's multicast that the state
+    ///   lacks and whose first fragments preceded this member's join.
     MessagesDropped {
         /// The sender of the dropped messages.
         from: Address,
-        /// The number of messages dropped since the last such event.
+        /// The number of messages dropped since the last such event. After an exclusion, it is a
+        /// lower bound.
         count: u64,
     },
     /// A message was not delivered, because it contains a [Java class](crate::streamable) without a

@@ -93,6 +93,30 @@ fn message_above_the_decompression_limit_fails_the_covering_send() {
 }
 
 #[test]
+fn message_above_the_decompression_limit_is_reported_in_its_place() {
+    simulate(async |net| {
+        let config = config("", "<COMPRESS/><FRAG3/>");
+        let a = join(net.host("A").builder_with(config.clone())).await;
+        let limited = config.set("COMPRESS", "max_decompressed_size", "10000").unwrap();
+        let (b, mut events) = net.host("B").builder_with(limited).connect("test").await.unwrap();
+        until(|| size(&a) == 2).await;
+        for length in [1, 20_000, 20_000, 2] {
+            a.send(Message::unicast(b.address(), "x".repeat(length))).await.unwrap();
+        }
+        tokio::time::sleep(secs(1)).await;
+        let mut seen = Vec::new();
+        while let Some(event) = events.try_next() {
+            match event {
+                Event::Message(_) => seen.push("message".to_owned()),
+                Event::MessagesDropped { count, .. } => seen.push(format!("{count} dropped")),
+                _ => {}
+            }
+        }
+        assert_eq!(seen, ["message", "2 dropped", "message"]);
+    });
+}
+
+#[test]
 fn clusters_whose_names_share_a_packet_header_do_not_merge() {
     for names in [["shop-\u{430}", "shop-0"], ["一", "言"]] {
         simulate(async |net| {

@@ -180,13 +180,7 @@ fn sender_fills_a_path_whose_latency_has_risen() {
     let link = Link::ethernet(20, 128_000);
     for rise in [10, 50, 100, 150] {
         let used = utilization_after_a_rise(link, rise * MS);
-        println!(
-            "{rise} ms: {used:.2}, new path {:.2}",
-            utilization_after_a_rise(
-                Link { delay: link.delay + rise * MS, ..link },
-                Duration::ZERO
-            )
-        );
+        assert!(used >= 0.75, "{rise} ms: {used}");
     }
 }
 

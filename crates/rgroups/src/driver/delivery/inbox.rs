@@ -251,6 +251,7 @@ impl Inbox {
                 state.items.push_back((position, Item::Request(request)));
             }
             Item::Gap(gap) => state.append_gap(position, gap),
+            Item::Overflow { from, count } => state.append_dropped(position, from, count),
             Item::SnapshotRequest(request) => state.append_snapshot_request(position, request),
             item => state.items.push_back((position, item)),
         }
@@ -266,14 +267,7 @@ impl Inbox {
             return;
         }
         let end = queue.end();
-        for (_, item) in state.items.iter_mut().rev().take_while(|(at, _)| *at == end) {
-            let Item::Overflow { from, count } = item else { break };
-            if *from == sender {
-                *count += 1;
-                return;
-            }
-        }
-        state.items.push_back((end, Item::Overflow { from: sender, count: 1 }));
+        state.append_dropped(end, sender, 1);
     }
 
     pub(crate) fn set_overflow(&self, overflow: Overflow) {
@@ -830,6 +824,18 @@ impl State {
         if !adjacent.any(|other| *other == gap) {
             self.items.push_back((position, Item::Gap(gap)));
         }
+    }
+
+    /// Appends a report of dropped messages, or adds them to an adjacent report of the same sender.
+    fn append_dropped(&mut self, position: u64, sender: Uuid, dropped: u64) {
+        for (_, item) in self.items.iter_mut().rev().take_while(|(at, _)| *at == position) {
+            let Item::Overflow { from, count } = item else { break };
+            if *from == sender {
+                *count += dropped;
+                return;
+            }
+        }
+        self.items.push_back((position, Item::Overflow { from: sender, count: dropped }));
     }
 }
 

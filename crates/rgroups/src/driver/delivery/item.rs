@@ -20,7 +20,7 @@ pub(crate) enum Item {
     Messages(MessageBatch, Option<Share>),
     /// An RPC request. The stack keeps its receipt until the response.
     Request(Requested),
-    /// Reliable messages were dropped here, because the inbox was full.
+    /// Reliable messages are missing here, because the inbox was full or the stack has lost them.
     Overflow {
         from: Uuid,
         count: u64,

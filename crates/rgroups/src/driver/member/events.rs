@@ -119,6 +119,9 @@ impl Member {
             }
             AppEvent::Dropped { from, route } => {
                 self.report_gap(route.as_ref(), &Gap::Dropped { from: Address(from) });
+                if route.is_none() {
+                    self.router.events.push(Item::Overflow { from, count: 1 });
+                }
             }
             AppEvent::Rejoining { reason } => {
                 self.reporter.is_rejoining = true;
