@@ -271,23 +271,23 @@ fn loss_of_unicasts_in_a_partition_is_not_reported_twice() {
 /// The queue of a link holds one unicast of the abandoned connection until after the merge.
 #[test]
 fn hole_after_the_merged_view_is_reported() {
-    let mut c = group(1, &StackPlan::udp(), &["A", "B", "C", "D"]);
+    // The replay protection of a cluster key would discard such an old packet.
+    let mut c = Cluster::new(Settings::new(1, StackPlan::udp()));
+    c.form(&["A", "B", "C", "D"]);
     let first = unicast(&mut c, "B", "D");
     c.run_for(2 * SECOND);
     let data =
         Pattern { from: c.host("B"), to: c.host("D"), ..Pattern::of_kind("UNICAST3", "DATA") };
-    c.add_rule(Rule::new(data, Action::Delay(25 * SECOND), Some(1)));
+    c.add_rule(Rule::new(data.clone(), Action::Delay(25 * SECOND), Some(1)));
     let late = unicast(&mut c, "B", "D");
     c.run_for(5 * MILLISECOND);
-    c.partition(&[&["A", "B"], &["C", "D"]]);
+    // A probe would reveal the gap to D.
+    c.add_rule(Rule::new(Pattern { kind: None, ..data }, Action::Drop, None));
     unicast(&mut c, "B", "D");
-    split(&mut c, &[&["A", "B"], &["C", "D"]]);
-    c.heal();
+    exclude_unnoticed(&mut c, &["C", "D"]);
+    c.clear_rules();
     c.run_for(20 * SECOND);
     let last = unicast(&mut c, "B", "D");
     c.run_for(2 * SECOND);
-    for l in c.transcript().lines() {
-        println!("{l}")
-    }
     assert_eq!(observed(&c, "D"), [first, Observed::MergedView, late, Observed::Loss, last]);
 }

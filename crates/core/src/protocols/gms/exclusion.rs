@@ -6,7 +6,7 @@
 
 use super::ancestry::read_subgroup;
 use super::urgent::send_with_urgent_copy;
-use super::{EXCLUSION, Gms, Role, payload};
+use super::{EXCLUSION, Gms, Role, detected_suspects, payload};
 use crate::wire::Extension;
 use crate::{Cx, Evidence, Mark, Message, Query, Time, Uuid, ViewId};
 use alloc::collections::BTreeSet;
@@ -106,11 +106,11 @@ impl Gms {
         if !self.is_settled() {
             return;
         }
-        let suspects = cx.ask_below(|reply| Query::Suspects(reply)).unwrap_or_default();
+        let suspects = detected_suspects(cx);
         // A member that has been silent may be paused, and is left to failure detection.
         let is_undecided = |m: Uuid| {
             let last_seen = cx.ask_below(|reply| Query::LastSeen(m, reply));
-            last_seen.is_some_and(|at| at < poll.began) && !suspects.iter().any(|s| s.member == m)
+            last_seen.is_some_and(|at| at < poll.began) && !suspects.contains(&m)
         };
         let (staying, others): (Vec<Uuid>, Vec<Uuid>) =
             view.members.iter().partition(|m| poll.same_view.contains(m) || is_undecided(**m));

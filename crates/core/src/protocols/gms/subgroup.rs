@@ -10,7 +10,7 @@ use super::merge_probes::MergeProbes;
 use super::merging::{MergeLeader, MergeState, share_addresses};
 use super::postponements::Reason;
 use super::urgent::send_with_urgent_copy;
-use super::{Gms, Role, payload};
+use super::{Gms, Role, detected_suspects, payload};
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
@@ -233,9 +233,8 @@ impl Gms {
         let Contribution::Collecting { digest, missing, .. } = &merging.contribution else {
             return;
         };
-        let suspects = cx.ask_below(|reply| Query::Suspects(reply)).unwrap_or_default();
-        let is_suspected = |m: &Uuid| suspects.iter().any(|s| s.member == *m);
-        let slow = missing.iter().copied().filter(|m| *m != cx.local() && !is_suspected(m));
+        let suspects = detected_suspects(cx);
+        let slow = missing.iter().copied().filter(|m| *m != cx.local() && !suspects.contains(m));
         let (confirmed, unconfirmed): (Vec<Uuid>, Vec<Uuid>) =
             slow.partition(|m| self.slow_responders.has_responded(*m));
         let responders: Vec<Uuid> = digest.iter().map(|(m, _)| m).collect();
