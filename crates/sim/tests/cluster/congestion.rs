@@ -184,28 +184,19 @@ fn sender_fills_a_path_whose_latency_has_risen() {
     }
 }
 
-/// Returns the longest average round-trip time of `senders` that fill the deep queue of one port for `time`.
-fn longest_round_trip(link: Link, senders: usize, time: Duration) -> Duration {
-    let names: Vec<String> = (0..=senders).map(rgroups_sim::swarm::node_name).collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut c = group(1, link, &names);
-    let (end, mut longest) = (c.now() + time, 0);
-    let bytes = link.bandwidth.expect("the link has a rate") as usize * 20 / senders;
-    while c.now() < end {
-        transfer(&mut c, &names[1..], &Outgoing::new(Some("A"), 10_000), bytes, "A");
-        let now = names[1..].iter().map(|name| gauge(&c, name, "max_rtt_us")).max().unwrap();
-        print!("{} ", now / 1000);
-        longest = longest.max(now);
-    }
-    Duration::from_micros(longest)
-}
-
+/// The minimum windows of these senders fill a queue, which must not pass for a longer route.
 #[test]
 fn senders_do_not_mistake_their_queue_for_a_longer_route() {
-    for (mbit, senders) in [(1, 4), (2, 5), (2, 12), (10, 8), (10, 20), (40, 4)] {
-        let link = Link::ethernet(mbit, 4 * MEGABYTE as u64);
-        println!("{mbit} {senders}: {:?}", longest_round_trip(link, senders, 200_000 * MS));
+    const ROUNDS: u64 = 9;
+    let names = ["A", "B", "C", "D", "E", "F"];
+    let mut c = group(1, Link::ethernet(2, 4 * MEGABYTE as u64), &names);
+    let mut total_us = 0;
+    for _ in 0..ROUNDS {
+        transfer(&mut c, &names[1..], &Outgoing::new(Some("A"), 10_000), MEGABYTE, "A");
+        total_us += names[1..].iter().map(|name| gauge(&c, name, "max_rtt_us")).max().unwrap();
     }
+    // The minimum windows alone take 240 ms.
+    assert!(total_us / ROUNDS < 350_000, "{}", total_us / ROUNDS);
 }
 
 #[test]
