@@ -10,7 +10,11 @@ use super::time_bounds::TimeBounds;
 use super::{Conditions, Exemption, Invariant, Violation, tally};
 use crate::connections::Incarnation;
 use crate::history::{EventKind, History};
-use rgroups_core::{Time, Trace, Uuid};
+use rgroups_core::types::capabilities::is_rgroups;
+use rgroups_core::{Duration, Time, Trace, Uuid, View};
+
+/// The least time for which merges wait for a member, with the default `GMS.merge_timeout`.
+const MERGE_WAIT: Duration = Duration::from_secs(10);
 
 /// A suspicion that was passed to the membership protocol.
 struct Suspicion {
@@ -50,6 +54,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             Violation::new(Invariant::SuspicionAccuracy, text)
         })
         .chain(c.lossless_and_timely.then(|| separation_without_a_fault(h)).flatten())
+        .chain(hasty_merge(h))
         .collect()
 }
 
@@ -72,6 +77,56 @@ fn separation_without_a_fault(h: &History) -> Option<Violation> {
         }
     }
     None
+}
+
+/// Finds a merged view that leaves out a live member of the same view, although nobody has suspected that member and
+/// merges have not waited for it yet.
+fn hasty_merge(h: &History) -> Option<Violation> {
+    for observer in h.all_incarnations() {
+        for [(_, previous), (index, next)] in h.views_of(observer).array_windows() {
+            let is_contributed = next.subgroups.iter().any(|subgroup| subgroup.id == previous.id);
+            if !is_contributed || !next.members.iter().all(|member| is_rgroups(*member)) {
+                continue;
+            }
+            for member in previous.without(next) {
+                if is_left_out_early(h, member, previous, *index) {
+                    let (by, of, at) = (h.name(observer), h.name_of(member), h.entries[*index].at);
+                    let text = format!("a merge separated {by} from the unsuspected {of} at {at}");
+                    return Some(Violation::new(Invariant::SuspicionAccuracy, text));
+                }
+            }
+        }
+    }
+    None
+}
+
+/// Returns whether a merge of `view` that ends at the history index `end` still had to wait for `member`.
+fn is_left_out_early(h: &History, member: Uuid, view: &View, end: usize) -> bool {
+    let Some(process) = h.incarnation_of(member) else { return false };
+    let views = h.views_of(process);
+    let Some((installed, own)) = views.iter().rfind(|(at, _)| *at < end) else { return false };
+    if own.id != view.id || h.departure_of(process).is_some_and(|at| at < end) {
+        return false;
+    }
+    let ended_at = h.entries[end].at;
+    // A detector keeps its suspicions across views.
+    let is_suspected = h.entries[..end].iter().any(|entry| {
+        matches!(entry.event, EventKind::Trace(
+            Trace::UnverifiedSuspicion { member: suspect, .. } | Trace::Suspected { member: suspect, .. }
+        ) if suspect == member && entry.incarnation.is_some_and(|by| was_monitoring(h, by, member, entry.at, ended_at)))
+    });
+    let has_waited = h.entries[*installed..end].iter().any(|entry| {
+        matches!(entry.event, EventKind::Trace(Trace::Merge { .. }))
+            && ended_at.since(entry.at) >= MERGE_WAIT
+    });
+    !is_suspected && !has_waited
+}
+
+/// Returns whether `member` was in every view that `observer` installed between `from` and `to`.
+fn was_monitoring(h: &History, observer: Incarnation, member: Uuid, from: Time, to: Time) -> bool {
+    let views = h.views_of(observer);
+    let mut between = views.iter().filter(|(at, _)| (from..to).contains(&h.entries[*at].at));
+    between.all(|(_, view)| view.contains(member))
 }
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {

@@ -40,6 +40,10 @@ fn stacks() -> Vec<(String, StackPlan)> {
     stacks
 }
 
+fn unordered_stacks() -> impl Iterator<Item = (String, StackPlan)> {
+    stacks().into_iter().filter(|(_, plan)| plan.find("SEQUENCER").is_none())
+}
+
 fn ordered_stacks() -> impl Iterator<Item = (String, StackPlan)> {
     stacks().into_iter().filter(|(_, plan)| plan.find("SEQUENCER").is_some())
 }
@@ -667,29 +671,31 @@ fn healed_group_with_a_missed_view(seed: u64, plan: &StackPlan) -> Cluster {
 /// B has no pending view, so it would accept to be merged as a subgroup of its own.
 #[test]
 fn merge_waits_for_a_member_that_has_missed_a_view() {
-    let (_, plan) = &stacks()[0];
-    for seed in 1..=6 {
-        let mut c = healed_group_with_a_missed_view(seed, plan);
-        c.run_for(4 * SECOND);
-        c.clear_rules();
-        assert_all_delivered(&mut c, &BTreeSet::new(), &format!("seed {seed}"));
-        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}");
+    for (stack, plan) in unordered_stacks() {
+        for seed in 1..=6 {
+            let mut c = healed_group_with_a_missed_view(seed, &plan);
+            c.run_for(4 * SECOND);
+            c.clear_rules();
+            assert_all_delivered(&mut c, &BTreeSet::new(), &format!("{stack}, seed {seed}"));
+            assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
+        }
     }
 }
 
 /// The leader has no report of A or B, so E represents them. B does not know E, and refuses its digest request.
 #[test]
 fn merge_waits_for_a_member_that_has_missed_the_join_of_its_representative() {
-    let (_, plan) = &stacks()[0];
     let mut races = 0;
-    for seed in 1..=8 {
-        let mut c = healed_group_with_a_missed_view(seed, plan);
-        drop_reports_of(&mut c, &["A", "B"]);
-        c.run_for(6 * SECOND);
-        races += u32::from(has_reached_merge_step(&c, "E", "asked"));
-        c.clear_rules();
-        assert_all_delivered(&mut c, &BTreeSet::new(), &format!("seed {seed}"));
-        assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "seed {seed}");
+    for (stack, plan) in unordered_stacks() {
+        for seed in 1..=8 {
+            let mut c = healed_group_with_a_missed_view(seed, &plan);
+            drop_reports_of(&mut c, &["A", "B"]);
+            c.run_for(6 * SECOND);
+            races += u32::from(has_reached_merge_step(&c, "E", "asked"));
+            c.clear_rules();
+            assert_all_delivered(&mut c, &BTreeSet::new(), &format!("{stack}, seed {seed}"));
+            assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
+        }
     }
     assert!(races > 0);
 }
@@ -698,8 +704,7 @@ fn merge_waits_for_a_member_that_has_missed_the_join_of_its_representative() {
 #[test]
 fn random_changes_do_not_separate_a_member_whose_views_are_late() {
     // A synchronous view change would exclude that member.
-    let mut stacks = stacks();
-    stacks.retain(|(_, plan)| plan.find("SEQUENCER").is_none());
+    let stacks: Vec<_> = unordered_stacks().collect();
     for seed in SeedRange::from_env(1, 16) {
         let mut rng = Rng::new(seed);
         let (stack, plan) = rng.pick(&stacks).expect("there are stacks");
@@ -710,22 +715,28 @@ fn random_changes_do_not_separate_a_member_whose_views_are_late() {
         let mut case = format!("seed {seed}, {stack}, late {late}");
         let mut c = partitioned_group(seed, plan);
         drop_views_to(&mut c, late);
+        let mut sent = BTreeSet::new();
         for (name, change) in changes {
             change(&mut c);
             case += &format!(", {name} at {}", c.now());
             c.run_for(rng.duration(Duration::ZERO, 2 * SECOND));
+            sent.extend(HEALTHY.map(|sender| multicast(&mut c, sender)));
         }
         c.clear_rules();
-        assert_all_delivered(&mut c, &BTreeSet::new(), &case);
+        assert_all_delivered(&mut c, &sent, &case);
     }
 }
 
 #[test]
 fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
-    for seed in 1..=4 {
-        let mut c = healed_group_with_a_missed_view(seed, &StackPlan::udp());
-        let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
-        assert!(c.run_until(20 * SECOND, has_merged), "seed {seed}: no merge");
+    for (stack, plan) in
+        [("udp", StackPlan::udp()), ("tcp", StackPlan::tcp(transport_addresses(7)))]
+    {
+        for seed in 1..=4 {
+            let mut c = healed_group_with_a_missed_view(seed, &plan);
+            let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
+            assert!(c.run_until(20 * SECOND, has_merged), "{stack}, seed {seed}: no merge");
+        }
     }
 }
 

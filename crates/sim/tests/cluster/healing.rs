@@ -150,6 +150,35 @@ fn members_that_were_excluded_together_continue_together() {
     }
 }
 
+/// C learns of no newer view, or is a JGroups member, which never removes the others.
+#[test]
+fn exclusion_ends_although_the_first_excluded_member_does_not_notice_it() {
+    for is_java in [false, true] {
+        let mut c = Cluster::new(Settings::new(1, StackPlan::udp()));
+        c.form(&["A", "B"]);
+        if is_java {
+            c.start_java("C");
+        } else {
+            c.start("C");
+        }
+        assert!(c.run_until(10 * SECOND, |c| share_a_view(c, &["A", "B", "C"])));
+        c.start("D");
+        assert!(c.run_until(10 * SECOND, |c| share_a_view(c, &["A", "B", "C", "D"])));
+        let reports = Pattern { to: c.host("C"), ..Pattern::of_kind("MERGE3", "INFO") };
+        c.add_rule(Rule::new(reports, Action::Drop, None));
+        if is_java {
+            let requests =
+                Pattern { from: c.host("C"), ..Pattern::of_kind("GMS", "GET_CURRENT_VIEW") };
+            c.add_rule(Rule::new(requests, Action::Drop, None));
+        }
+        exclude_unnoticed(&mut c, &["C", "D"]);
+        let has_continued = |c: &Cluster| c.view("D").is_some_and(|view| view.members.len() < 4);
+        assert!(c.run_until(90 * SECOND, has_continued), "Java: {is_java}");
+        let remaining = c.view("D").expect("D is running").members.len();
+        assert_eq!(remaining, if is_java { 1 } else { 2 });
+    }
+}
+
 /// The first member of one side crashes before it creates a view, and so does the coordinator of the other side.
 #[test]
 fn random_crashes_of_both_first_members_separate_no_survivors() {

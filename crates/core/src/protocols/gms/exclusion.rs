@@ -31,8 +31,8 @@ pub(super) struct Exclusion {
     /// When a member of the local view first reported a newer view.
     behind_since: Option<Time>,
     poll: Option<Poll>,
-    /// When this member first asked an earlier one to create the view.
-    waiting_since: Option<Time>,
+    /// The earlier member that has been asked to create the view, and since when.
+    asked: Option<(Uuid, Time)>,
 }
 
 /// A request for the views of all members.
@@ -118,14 +118,17 @@ impl Gms {
         let Some(first) = first.filter(|first| *first != cx.local()) else {
             return self.suspect_blockers(&others, Evidence::NewerView, cx);
         };
-        let now = cx.running_time();
-        if now.since(*self.exclusion.waiting_since.get_or_insert(now)) >= MAX_WAIT_FOR_FIRST {
+        let asked = self.exclusion.asked.take().filter(|(member, _)| *member == first);
+        if others.is_empty() {
+            return;
+        }
+        let since = asked.map_or(cx.running_time(), |(_, since)| since);
+        if cx.running_time().since(since) >= MAX_WAIT_FOR_FIRST {
             return self.suspect_blockers(&view.members, Evidence::NewerView, cx);
         }
-        if !others.is_empty() {
-            send_with_urgent_copy(request_to_continue(first, view.id), cx);
-            self.start_poll(cx);
-        }
+        self.exclusion.asked = Some((first, since));
+        send_with_urgent_copy(request_to_continue(first, view.id), cx);
+        self.start_poll(cx);
     }
 }
 
