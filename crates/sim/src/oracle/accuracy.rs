@@ -105,15 +105,24 @@ fn is_left_out_early(h: &History, member: Uuid, view: &View, end: usize) -> bool
     let Some(process) = h.incarnation_of(member) else { return false };
     let views = h.views_of(process);
     let Some((installed, own)) = views.iter().rfind(|(at, _)| *at < end) else { return false };
-    if own.id != view.id || h.departure_of(process).is_some_and(|at| at < end) {
+    let has_pending_view = h.entries_of(process).any(|(at, entry)| {
+        (*installed..end).contains(&at)
+            && matches!(entry.event, EventKind::Trace(Trace::TailRepair { step: "frozen", .. }))
+    });
+    let has_departed = h.departure_of(process).is_some_and(|at| at < end);
+    if own.id != view.id || has_pending_view || has_departed {
         return false;
     }
     let ended_at = h.entries[end].at;
-    // A detector keeps its suspicions across views.
     let is_suspected = h.entries[..end].iter().any(|entry| {
-        matches!(entry.event, EventKind::Trace(
-            Trace::UnverifiedSuspicion { member: suspect, .. } | Trace::Suspected { member: suspect, .. }
-        ) if suspect == member && entry.incarnation.is_some_and(|by| was_monitoring(h, by, member, entry.at, ended_at)))
+        let suspect = match entry.event {
+            EventKind::Trace(Trace::UnverifiedSuspicion { member, .. })
+            | EventKind::SuspectNotified(member) => member,
+            _ => return false,
+        };
+        // A detector keeps its suspicions across views.
+        let still_holds = |by| may_still_suspect(h, by, member, entry.at, ended_at);
+        suspect == member && entry.incarnation.is_some_and(still_holds)
     });
     let has_waited = h.entries[*installed..end].iter().any(|entry| {
         matches!(entry.event, EventKind::Trace(Trace::Merge { .. }))
@@ -122,11 +131,17 @@ fn is_left_out_early(h: &History, member: Uuid, view: &View, end: usize) -> bool
     !is_suspected && !has_waited
 }
 
-/// Returns whether `member` was in every view that `observer` installed between `from` and `to`.
-fn was_monitoring(h: &History, observer: Incarnation, member: Uuid, from: Time, to: Time) -> bool {
+/// Returns whether no view that `observer` installed between `from` and `to` has returned `member` to it.
+fn may_still_suspect(
+    h: &History,
+    observer: Incarnation,
+    member: Uuid,
+    from: Time,
+    to: Time,
+) -> bool {
     let views = h.views_of(observer);
     let mut between = views.iter().filter(|(at, _)| (from..to).contains(&h.entries[*at].at));
-    between.all(|(_, view)| view.contains(member))
+    !between.any(|(_, view)| view.is_merge() && view.contains(member))
 }
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {

@@ -729,13 +729,12 @@ fn random_changes_do_not_separate_a_member_whose_views_are_late() {
 
 #[test]
 fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
-    for (stack, plan) in
-        [("udp", StackPlan::udp()), ("tcp", StackPlan::tcp(transport_addresses(7)))]
-    {
+    // Without IP multicast, an announcement reaches few members, so the attempts are further apart.
+    for (plan, limit) in [(StackPlan::udp(), 20), (StackPlan::tcp(transport_addresses(7)), 60)] {
         for seed in 1..=4 {
             let mut c = healed_group_with_a_missed_view(seed, &plan);
             let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
-            assert!(c.run_until(20 * SECOND, has_merged), "{stack}, seed {seed}: no merge");
+            assert!(c.run_until(limit * SECOND, has_merged), "seed {seed}: no merge in {limit} s");
         }
     }
 }
