@@ -276,6 +276,31 @@ mod tests {
     }
 
     #[test]
+    fn merge_may_leave_out_a_live_member_only_after_a_suspicion_or_a_wait() {
+        let is_hasty = |before: &dyn Fn(&mut History)| {
+            let mut h = three_started_nodes();
+            for (index, incarnation) in h.incarnations.iter_mut().enumerate() {
+                incarnation.id =
+                    rgroups_core::types::capabilities::tagged((index as u64) << 32, 7, 0);
+            }
+            let [a, b, c] = [A, B, C].map(|member| h.id(member));
+            let own = View::new(3, a, [a, b]);
+            for member in [A, B] {
+                push(&mut h, member, EventKind::View(own.clone().into()));
+            }
+            trace(&mut h, A, Trace::Merge { step: "started" });
+            before(&mut h);
+            let subgroups = [View::new(3, a, [a]), View::new(3, c, [c])].into();
+            push(&mut h, A, EventKind::View(View { subgroups, ..View::new(4, a, [a, c]) }.into()));
+            hasty_merge(&h).is_some()
+        };
+        assert!(is_hasty(&|h| wait(h, MERGE_WAIT / 2)));
+        assert!(!is_hasty(&|h| wait(h, MERGE_WAIT)));
+        assert!(!is_hasty(&|h| push(h, A, EventKind::SuspectNotified(h.id(B)))));
+        assert!(!is_hasty(&|h| push(h, B, EventKind::Died { power_off: true })));
+    }
+
+    #[test]
     fn dead_paused_or_unreachable_member_may_be_suspected() {
         for fault in [
             (Some(B), EventKind::Died { power_off: true }),

@@ -660,6 +660,9 @@ fn healed_group_with_a_missed_view(seed: u64, plan: &StackPlan) -> Cluster {
     c.partition(&[&["C", "D"], &["A", "B"]]);
     let is_split = |c: &Cluster| share_a_view(c, &["A", "B"]) && share_a_view(c, &["C", "D"]);
     assert!(c.run_until(90 * SECOND, is_split), "seed {seed}: no partition");
+    // A connection whose first message is a dropped view would never open.
+    c.send("A", &Outgoing::new(Some("B"), 100));
+    c.run_for(SECOND);
     drop_views_to(&mut c, "B");
     c.start("E");
     c.partition(&[&["C", "D"], &HEALTHY]);
