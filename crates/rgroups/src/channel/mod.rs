@@ -153,8 +153,7 @@ impl Channel {
     /// Returns how many bytes can be sent to `to` without waiting, and which member would block a
     /// larger message. Pass `None` for multicasts.
     ///
-    /// A producer can use this to check for capacity before it creates a message. The window for a
-    /// member is 0 until the first unicast has been sent to it.
+    /// A producer can use this to check for capacity before it creates a message.
     #[must_use]
     pub fn send_window(&self, to: Option<Address>) -> SendWindow {
         let queue = to.map_or(QueueId::Multicast, |a| QueueId::Unicast(a.0));

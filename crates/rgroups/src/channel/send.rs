@@ -193,8 +193,7 @@ impl Channel {
     ///
     /// A large message for which the credit might never suffice is accepted when no other message is
     /// waiting: one beyond the maximum credit, or beyond a balance that is too high for receivers to
-    /// replenish. The first unicast to a member may be refused although credit is available; send
-    /// that one with [`Channel::send`]. This method never waits for acknowledgements, even with
+    /// replenish. This method never waits for acknowledgements, even with
     /// [`Flags::RSVP`].
     ///
     /// # Errors

@@ -179,7 +179,7 @@ fn payload_hook_returns_the_credit_of_dropped_and_resized_messages() {
         let received = message(&mut receiver);
         assert_eq!((number(&received).1, received.len()), (n, 200));
     }
-    receiver.events.try_next();
+    while receiver.events.try_next().is_some() {}
     let outcome = sending.join().expect("no panic").expect("sent");
     assert!(outcome.failed.contains(&receiver.ch.address()), "{outcome:?}");
 }

@@ -279,10 +279,6 @@ mod tests {
     fn merge_may_leave_out_a_live_member_only_after_a_suspicion_or_a_wait() {
         let is_hasty = |before: &dyn Fn(&mut History)| {
             let mut h = three_started_nodes();
-            for (index, incarnation) in h.incarnations.iter_mut().enumerate() {
-                incarnation.id =
-                    rgroups_core::types::capabilities::tagged((index as u64) << 32, 7, 0);
-            }
             let [a, b, c] = [A, B, C].map(|member| h.id(member));
             let own = View::new(3, a, [a, b]);
             for member in [A, B] {

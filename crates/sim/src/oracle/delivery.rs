@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn message_sent_while_excluded_may_be_skipped() {
+    fn message_sent_while_excluded_may_be_skipped_after_a_report() {
         let mut h = three_members_in_one_view();
         let held = send(&mut h, A, Some(B));
         install(&mut h, B, 4, B, &[B, C]);
@@ -408,6 +408,10 @@ mod tests {
         deliver(&mut h, B, held);
         let _ = lost;
         let next = send(&mut h, A, Some(B));
+        let mut unreported = h.clone();
+        deliver(&mut unreported, B, next);
+        assert_eq!(found(&unreported), [Invariant::NoGaps]);
+        push(&mut h, B, EventKind::Dropped(id(A)));
         deliver(&mut h, B, next);
         assert!(found(&h).is_empty());
     }

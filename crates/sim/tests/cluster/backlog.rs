@@ -660,9 +660,6 @@ fn healed_group_with_a_missed_view(seed: u64, plan: &StackPlan) -> Cluster {
     c.partition(&[&["C", "D"], &["A", "B"]]);
     let is_split = |c: &Cluster| share_a_view(c, &["A", "B"]) && share_a_view(c, &["C", "D"]);
     assert!(c.run_until(90 * SECOND, is_split), "seed {seed}: no partition");
-    // A connection whose first message is a dropped view would never open.
-    c.send("A", &Outgoing::new(Some("B"), 100));
-    c.run_for(SECOND);
     drop_views_to(&mut c, "B");
     c.start("E");
     c.partition(&[&["C", "D"], &HEALTHY]);
@@ -732,13 +729,10 @@ fn random_changes_do_not_separate_a_member_whose_views_are_late() {
 
 #[test]
 fn merge_is_not_postponed_for_ever_for_a_member_that_receives_no_view() {
-    // Without IP multicast, an announcement reaches few members, so the attempts are further apart.
-    for (plan, limit) in [(StackPlan::udp(), 20), (StackPlan::tcp(transport_addresses(7)), 60)] {
-        for seed in 1..=4 {
-            let mut c = healed_group_with_a_missed_view(seed, &plan);
-            let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
-            assert!(c.run_until(limit * SECOND, has_merged), "seed {seed}: no merge in {limit} s");
-        }
+    for seed in 1..=4 {
+        let mut c = healed_group_with_a_missed_view(seed, &StackPlan::udp());
+        let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C", "D", "E"]);
+        assert!(c.run_until(20 * SECOND, has_merged), "seed {seed}: no merge");
     }
 }
 

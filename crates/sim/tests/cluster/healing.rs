@@ -5,6 +5,7 @@ use rgroups_core::{Duration, Rng, Uuid};
 use rgroups_sim::cluster::transport_addresses;
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::network::Link;
 use rgroups_sim::oracle::{Conditions, delivery};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 use rgroups_test_support::SeedRange;
@@ -217,6 +218,44 @@ fn random_crashes_of_both_first_members_separate_no_survivors() {
         assert_stayed_together(&c, &["C", "D"], &case);
         assert_stayed_together(&c, &["E", "F"], &case);
         assert_eq!(delivery::check(c.history(), &Conditions::default()), [], "{case}");
+    }
+}
+
+/// Nobody limits the rate of a member that is alone, so its multicasts would fill its link.
+#[test]
+fn multicasts_of_a_lone_member_do_not_delay_its_merge() {
+    for (stack, plan) in stacks() {
+        let mut c = group(1, &plan, &["A", "B"]);
+        c.set_links(Link::ethernet(1, 16_000_000));
+        split(&mut c, &[&["A"], &["B"]]);
+        c.heal();
+        for _ in 0..100 {
+            c.send("A", &Outgoing::new(None, 50_000));
+        }
+        assert!(c.run_until(10 * SECOND, |c| share_a_view(c, &["A", "B"])), "{stack}");
+    }
+}
+
+/// B has not noticed its exclusion, and still sends its backlog to A.
+#[test]
+fn backlog_of_unicasts_does_not_delay_a_merge() {
+    for (stack, plan) in stacks() {
+        for seed in SeedRange::from_env(1, 4) {
+            let mut c = group(seed, &plan, &["A", "B", "C"]);
+            c.set_links(Link::ethernet(1, 64_000));
+            for _ in 0..100 {
+                c.send("B", &Outgoing::new(Some("A"), 40_000));
+            }
+            c.run_for(SECOND);
+            c.freeze("B");
+            assert!(
+                c.run_until(60 * SECOND, |c| share_a_view(c, &["A", "C"])),
+                "{stack}, seed {seed}"
+            );
+            c.resume("B");
+            let has_merged = |c: &Cluster| share_a_view(c, &["A", "B", "C"]);
+            assert!(c.run_until(6 * SECOND, has_merged), "{stack}, seed {seed}");
+        }
     }
 }
 

@@ -187,7 +187,7 @@ pub enum Extension {
     /// view and its ancestors, or else the group's first view.
     Origin(ViewRef),
     /// On the GET_DIGEST_REQ of a merge: the view of the sender's subgroup. On a refusal of that request: the
-    /// older view of a sender that may merely have missed it. On a GET_CURRENT_VIEW: the receiver should remove the
+    /// sender's own view, if one of the two members may merely have missed a view. On a GET_CURRENT_VIEW: the receiver should remove the
     /// members that no longer have this view.
     Subgroup(ViewRef),
     /// On a VIEW_ACK for a new coordinator: the numbers of the latest views that added members, each

@@ -63,7 +63,10 @@ impl Gms {
             }
             Role::Member | Role::Coordinator => {
                 self.requests.forget_joiners();
-                self.cancel_unfinished_merge(cx);
+                // The representatives would otherwise admit no joiner and refuse other merges until their probes fail.
+                if self.cancel_unfinished_merge(cx) {
+                    cx.mark(crate::Mark::LeavingLeaderCancelsMerge);
+                }
                 self.start_leaving(cx);
                 if self.acks.is_none() {
                     self.request_leave_now(cx);

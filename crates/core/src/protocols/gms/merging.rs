@@ -13,6 +13,7 @@ use super::merge_plan::Partition;
 use super::merge_probes::MergeProbes;
 use super::postponements::Reason;
 use super::subgroup::Contribution;
+use super::urgent::send_with_urgent_copy;
 use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
@@ -23,6 +24,9 @@ use crate::{
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+
+/// The number of merge requests that are remembered, so that their duplicates are ignored.
+const MAX_REMEMBERED_REQUESTS: usize = 32;
 
 /// A merge in which this member participates.
 #[derive(Debug)]
@@ -132,7 +136,8 @@ impl Gms {
                 own.clone_from(&p.members);
             } else {
                 let members = p.members.iter().map(|m| p.view.address_of(*m));
-                cx.send_down(payload::merge_request(p.representative, &id, local, members));
+                let request = payload::merge_request(p.representative, &id, local, members);
+                send_with_urgent_copy(request, cx);
             }
         }
         let lead = MergeLeader {
@@ -224,7 +229,7 @@ impl Gms {
     /// Cancels the merge before the local partition is committed to it, and causes another attempt.
     pub(super) fn restart_merge(&mut self, cx: &mut Cx<'_>) {
         if let Some(merging) = self.merging.as_ref().filter(|merging| merging.lead.is_none()) {
-            cx.send_down(payload::merge_rejection(merging.leader, &merging.id));
+            send_with_urgent_copy(payload::merge_rejection(merging.leader, &merging.id), cx);
         }
         self.cancel_merge(cx);
         // The leader notices the differing views again.
@@ -273,10 +278,11 @@ impl Gms {
             if takes_part {
                 share_addresses([m], &view, cx);
             }
-            cx.send_down(match takes_part {
+            let decision = match takes_part {
                 true => payload::merge_installation(m, id, &view, &digest),
                 false => payload::merge_cancellation(m, id),
-            });
+            };
+            send_with_urgent_copy(decision, cx);
         }
         self.install_merged(view, digest, cx);
     }
@@ -288,19 +294,19 @@ impl Gms {
         cx.trace(|| Trace::Merge { step: "cancelled" });
         let local = cx.local();
         for m in merging.lead.iter().flat_map(|lead| lead.requested(local)) {
-            cx.send_down(payload::merge_cancellation(m, &merging.id));
+            send_with_urgent_copy(payload::merge_cancellation(m, &merging.id), cx);
         }
         cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
     }
 
-    /// Cancels the merge if this member leads it, and is about to leave without all responses. The
-    /// representatives would otherwise admit no joiner and refuse other merges until their probes fail.
-    pub(super) fn cancel_unfinished_merge(&mut self, cx: &mut Cx<'_>) {
+    /// Cancels the merge if this member leads it and lacks a response. Returns whether it did.
+    pub(super) fn cancel_unfinished_merge(&mut self, cx: &mut Cx<'_>) -> bool {
         let lead = self.merging.as_ref().and_then(|merging| merging.lead.as_ref());
-        if lead.is_some_and(|lead| !lead.awaited.is_empty()) {
-            cx.mark(Mark::LeavingLeaderCancelsMerge);
+        let is_unfinished = lead.is_some_and(|lead| !lead.awaited.is_empty());
+        if is_unfinished {
             self.cancel_merge(cx);
         }
+        is_unfinished
     }
 
     /// Handles CANCEL_MERGE.
@@ -342,9 +348,14 @@ impl Gms {
 
     /// Handles MERGE_REQ, with which the merge leader requests the local partition's contribution.
     fn receive_merge_request(&mut self, src: Uuid, id: &MergeId, msg: &Message, cx: &mut Cx<'_>) {
-        if self.merging.as_ref().is_some_and(|m| m.id == *id) {
+        // The reliable copy of a request can arrive long after the merge that its urgent copy has started.
+        if self.merging.as_ref().is_some_and(|m| m.id == *id) || self.merge_requests.contains(id) {
             return cx.drop_from_peer(DropReason::Duplicate, Some(src));
         }
+        if self.merge_requests.len() == MAX_REMEMBERED_REQUESTS {
+            self.merge_requests.pop_front();
+        }
+        self.merge_requests.push_back(id.clone());
         let busy = self.merging.is_some() || self.pending.is_some();
         let able = matches!(self.role, Role::Member | Role::Coordinator);
         let members = payload::read_members(&msg.body).unwrap_or_default();
@@ -354,7 +365,7 @@ impl Gms {
             // Reject the request explicitly, so that the leader need not wait for its timeout. (A
             // busy JGroups member does not respond at all.)
             cx.trace(|| Trace::Merge { step: "rejected" });
-            return cx.send_down(payload::merge_rejection(src, id));
+            return send_with_urgent_copy(payload::merge_rejection(src, id), cx);
         }
         cx.trace(|| Trace::Merge { step: "asked" });
         self.contribute(id.clone(), src, &members, None, cx);
@@ -369,7 +380,8 @@ impl Gms {
         } else {
             self.counters.merge_digests += 1;
             share_addresses([merging.leader], &view, cx);
-            cx.send_down(payload::merge_response(merging.leader, &merging.id, &view, &digest));
+            let response = payload::merge_response(merging.leader, &merging.id, &view, &digest);
+            send_with_urgent_copy(response, cx);
         }
     }
 }

@@ -88,7 +88,7 @@ use crate::{
     Operation, Purpose, Query, Replied, RunFlow, SendRefusal, Suspicion, Time, TimerKey, Trace,
     Uuid, VecMap, View, ViewId, attributes,
 };
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -240,6 +240,8 @@ pub struct Gms {
     /// The merge in which this member currently participates.
     merging: Option<MergeState>,
     merge_counter: i32,
+    /// The ids of the latest merge requests, oldest first.
+    merge_requests: VecDeque<crate::wire::MergeId>,
     merge_backoff: MergeBackoff,
     slow_responders: SlowResponders,
     postponements: Postponements,

@@ -151,7 +151,11 @@ impl Gms {
             }
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
-        if merge_request.is_some() {
+        if let Some((_, request)) = merge_request {
+            // Two merges of the same subgroup would give its members different views.
+            if read_subgroup(request) == self.view.as_ref().map(|view| view.id) {
+                self.cancel_unfinished_merge(cx);
+            }
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;
@@ -163,16 +167,19 @@ impl Gms {
         }
     }
 
-    /// Builds the refusal of the digest `request` of `src`. It names this member's view if the member may merely
-    /// have missed the view of the request.
+    /// Builds the refusal of the digest `request` of `src`. It names this member's view if one of the two may merely
+    /// have missed the view of the other.
     fn digest_refusal(&self, src: Uuid, id: &MergeId, request: &Message) -> Message {
         let mut refusal = payload::digest_refusal(src, id);
-        if let (Some(theirs), Some(ours)) = (read_subgroup(request), self.latest_view())
-            && ours.id.id < theirs.id
+        let (Some(theirs), Some(ours)) = (read_subgroup(request), self.latest_view()) else {
+            return refusal;
+        };
+        let is_behind = ours.id.id < theirs.id
             && matches!(self.role, Role::Member)
             && !self.has_removed(src)
-            && !self.has_removed(theirs.creator)
-        {
+            && !self.has_removed(theirs.creator);
+        let is_ahead = ours.id.id > theirs.id && ours.contains(src) && self.in_group();
+        if is_behind || is_ahead {
             refusal.headers.put_extension(Extension::Subgroup(ours.id.into()));
         }
         refusal
@@ -219,8 +226,12 @@ impl Gms {
         });
         self.slow_responders.record_refusal(src);
         let is_awaited = self.merging.as_ref().is_some_and(|m| m.contribution.awaits(src));
-        let has_missed_view = read_subgroup(refusal).is_some();
-        if is_awaited && has_missed_view && self.postpones_merge(&[src], Reason::MissedView, cx) {
+        if let Some(theirs) = read_subgroup(refusal).filter(|_| is_awaited)
+            && self.postpones_merge(&[src], Reason::MissedView, cx)
+        {
+            if self.view.as_ref().is_some_and(|ours| ours.id.id < theirs.id) {
+                self.on_newer_view(src, cx);
+            }
             return self.restart_merge(cx);
         }
         self.leave_out(src, cx);

@@ -332,7 +332,9 @@ impl Merge3 {
 
 pub(super) fn message(dest: Option<Address>, header: Merge3Header, body: Body) -> Message {
     let m = wire::Message { dest, body, ..wire::Message::default() };
-    m.with_header(ProtId::MERGE3, Header::Merge3(header.into())).into()
+    let m = m.with_header(ProtId::MERGE3, Header::Merge3(header.into()));
+    // A member that has not noticed its exclusion may have a long backlog for the receiver.
+    Message { priority: crate::Priority::Urgent, ..m.into() }
 }
 
 /// Returns the INFO header that announces this member's view id, name and address.

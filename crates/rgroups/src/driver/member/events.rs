@@ -262,6 +262,7 @@ impl Member {
         self.backpressure.install(now, v);
         self.max.clear();
         self.dirty_queues.push(QueueId::Multicast);
+        self.dirty_queues.extend(v.members.iter().map(|member| QueueId::Unicast(*member)));
 
         let visible = self.shared.view.modify(|w| w.install(&view, self.shared.local, is_rejoin));
         let has_jgroups_member = view.members().iter().any(|member| !member.is_rgroups());

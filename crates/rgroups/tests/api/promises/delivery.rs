@@ -114,6 +114,22 @@ fn refused_message_is_never_delivered() {
 }
 
 #[test]
+fn try_send_accepts_the_first_unicast_after_a_join_and_after_a_merge() {
+    in_production(async |deployment| {
+        let [a, b, c] = deployment.voters().await;
+        for (sender, receiver) in [(&a, &c), (&c, &a), (&a, &a)] {
+            sender.try_send(Message::unicast(receiver.address(), numbered(0, 10))).unwrap();
+        }
+        deployment.net.partition([&a.host, &b.host], [&c.host]);
+        until(|| a.view().members().len() == 2).await;
+        deployment.net.heal();
+        until(|| a.view().members().len() == 3).await;
+        a.try_send(Message::unicast(c.address(), numbered(1, 10))).unwrap();
+        until(|| delivered(&c).iter().any(|m| number(m).1 == 1)).await;
+    });
+}
+
+#[test]
 fn last_multicast_arrives_soon_after_an_outage() {
     for outage in [ms(100), secs(3), ms(5_500)] {
         in_production(async |deployment| {

@@ -98,7 +98,8 @@ fn merge_omits_unresponsive_members() {
     let mut c = split(4, &[3, 4]);
     c.blocked_links.clear();
     c.kill(4);
-    c.run(ms(12_000));
+    // No failure detector suspects it, so merges wait for 10 s.
+    c.run(ms(30_000));
     assert_eq!(
         (c.view_members(1), c.view_members(3)),
         (Vec::from([1, 2, 3]), Vec::from([1, 2, 3]))
@@ -297,7 +298,7 @@ fn known_merged_view_is_not_retransmitted() {
 }
 
 /// Member 1 leads merges of its view, of member 3, and of member 2, which has reported an older view. Member 2
-/// gives `response` to each. Returns how many are cancelled before one succeeds, up to 200.
+/// gives `response` to each, and they are a second apart. Returns how many are cancelled before one succeeds, up to 200.
 fn count_cancelled_merges(response: impl Fn(&MergeId) -> crate::Message) -> usize {
     let mut c = split(3, &[3]);
     c.blocked_links.clear();
@@ -318,6 +319,7 @@ fn count_cancelled_merges(response: impl Fn(&MergeId) -> crate::Message) -> usiz
         if c.view(1).is_merge() {
             return cancelled;
         }
+        c.run_losing(ms(1_000), |_, _, m| m.headers.get(ProtId::MERGE3).is_some());
     }
     200
 }
@@ -326,7 +328,7 @@ fn count_cancelled_merges(response: impl Fn(&MergeId) -> crate::Message) -> usiz
 fn merges_are_not_cancelled_for_ever_for_a_view_that_has_changed() {
     let digest = [(id(2), SeqnoPair::default())].into_iter().collect();
     let changed = |merge: &MergeId| payload::merge_response(id(1), merge, &view(2, &[2]), &digest);
-    assert_eq!(count_cancelled_merges(changed), 3);
+    assert_eq!(count_cancelled_merges(changed), 10);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use core::time::Duration;
 /// The target for the queueing delay, unless half the minimum round-trip time or the jitter is longer.
 const TARGET: Duration = Duration::from_millis(2);
 /// The minimum round-trip time divided by this is the least target after that minimum was raised.
-const MARGIN_DIVISOR: u32 = 16;
+const MARGIN_DIVISOR: u32 = 8;
 /// How long the delay must stay above the target. Shorter peaks are bursts or scheduling noise.
 const INTERVAL: Duration = Duration::from_millis(20);
 /// How long the delay must stay above the target at the smallest window to prove competition.

@@ -166,6 +166,9 @@ impl Paths {
         self.receivers.retain(|m| remains(*m));
         self.paths.iter_mut().filter(|(m, _)| !remains(**m)).for_each(|(_, p)| p.leave_multicast());
         self.multicast_queue.limits = None;
+        if self.receivers.is_empty() {
+            self.multicast_queue.retain(|packet| packet.frame.target != Target::Group);
+        }
         self.update_datagram_size();
         self.update_unicast_receivers();
     }
@@ -211,8 +214,10 @@ impl Paths {
     /// Sends a packet, or queues its data until the window and the pacer allow it.
     pub(super) fn send(&mut self, packet: Packet, cx: &mut Cx<'_>) {
         let dest = match packet.frame.target {
-            Target::Group if self.receivers.is_empty() && self.multicast_queue.is_empty() => {
-                return packet.emit(cx);
+            // No window would limit the data, and it would keep the messages of a merge off the link.
+            Target::Group if self.receivers.is_empty() => {
+                let control = packet.split_by_priority(cx).find(|(p, _)| *p == Priority::Control);
+                return control.into_iter().for_each(|(_, part)| part.emit(cx));
             }
             Target::Group => None,
             Target::Member(member, _) => Some(member),

@@ -143,6 +143,15 @@ impl SendQueue {
         Some(packet)
     }
 
+    /// Discards the retransmissions, and the data packets that `keep` rejects.
+    pub(super) fn retain(&mut self, keep: impl FnMut(&Packet) -> bool) {
+        self.retransmissions.clear();
+        self.retransmitting.clear();
+        self.data.retain(keep);
+        let packets = self.data.iter().chain(&self.interactive).chain(&self.bulk);
+        self.queued_bytes = packets.map(|packet| packet.frame.size).sum();
+    }
+
     /// Returns whether the reliable message `id`, or a retransmission of it, is still queued.
     pub(super) fn holds(&self, id: MessageId) -> bool {
         let (sender, connection, seqno) = id;
