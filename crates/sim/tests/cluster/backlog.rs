@@ -700,6 +700,26 @@ fn merge_waits_for_a_member_that_has_missed_the_join_of_its_representative() {
     assert!(races > 0);
 }
 
+/// The leader has no report of A or E, so B represents them, in a view that A has left behind.
+#[test]
+fn merge_waits_for_a_representative_that_has_missed_a_view() {
+    let mut races = 0;
+    for (stack, plan) in unordered_stacks() {
+        for seed in 1..=8 {
+            let mut c = healed_group_with_a_missed_view(seed, &plan);
+            drop_reports_of(&mut c, &["A", "E"]);
+            let requests = Pattern { from: c.host("A"), ..Pattern::of_kind("GMS", "MERGE_REQ") };
+            c.add_rule(Rule::new(requests, Action::Drop, None));
+            c.run_for(6 * SECOND);
+            races += u32::from(has_reached_merge_step(&c, "B", "asked"));
+            c.clear_rules();
+            assert_all_delivered(&mut c, &BTreeSet::new(), &format!("{stack}, seed {seed}"));
+            assert!(share_a_view(&c, &["A", "B", "C", "D", "E"]), "{stack}, seed {seed}");
+        }
+    }
+    assert!(races > 0);
+}
+
 /// Draws a merge and two more changes, while one member receives no views.
 #[test]
 fn random_changes_do_not_separate_a_member_whose_views_are_late() {

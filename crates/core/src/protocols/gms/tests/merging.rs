@@ -153,6 +153,36 @@ fn concurrent_merge_is_rejected() {
 }
 
 #[test]
+fn leader_cancels_its_merge_if_another_member_represents_its_subgroup() {
+    for (is_same_view, is_cancelled) in [(true, true), (false, false)] {
+        let mut c = split(3, &[3]);
+        let views = [(id(3), View::clone(&c.view(3)))].into();
+        let announced = Default::default();
+        c.at(1).event_up(Event::Membership(MembershipEvent::MergeViews { views, announced }));
+        c.settle();
+        let own = c.view(1);
+        let subgroup = crate::ViewId { id: own.id.id + u64::from(!is_same_view), ..own.id };
+        let other = MergeId { initiator: id(7).into(), id: 1 };
+        let mut request = payload::digest_request(Some(id(1)), &other);
+        request.headers.put_extension(wire::Extension::Subgroup(subgroup.into()));
+        c.at(1).arrive(2, crate::protocols::gms::ancestry::with_origin(request, &own).wire);
+        assert_eq!(c.traces(1).contains(&Trace::Merge { step: "cancelled" }), is_cancelled);
+    }
+}
+
+#[test]
+fn late_copy_of_a_merge_request_starts_no_merge() {
+    let mut c = split(4, &[3, 4]);
+    let merge = MergeId { initiator: id(1).into(), id: 7 };
+    let request = payload::merge_request(id(3), &merge, id(1), [3, 4].map(|m| id(m).into())).wire;
+    c.at(3).arrive(1, request.clone());
+    c.at(3).arrive(1, payload::merge_cancellation(id(3), &merge).wire);
+    c.at(3).arrive(1, request);
+    let is_asked = |trace: &&Trace| **trace == Trace::Merge { step: "asked" };
+    assert_eq!(c.traces(3).iter().filter(is_asked).count(), 1);
+}
+
+#[test]
 fn cancellation_requires_merge_id_and_leader() {
     let mut c = split(4, &[3, 4]);
     let merge = MergeId { initiator: id(1).into(), id: 7 };

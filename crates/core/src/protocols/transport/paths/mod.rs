@@ -30,6 +30,7 @@ use crate::SocketLimits;
 use crate::stack::net::Route;
 use crate::stack::query::{MessageId, Outstanding};
 use crate::types::capabilities::is_rgroups;
+use crate::types::message::is_membership_message;
 use crate::{Cx, DropReason, Message, Priority, Time, TimerKey, Uuid, VecMap};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -81,6 +82,11 @@ fn addresses_of(members: &[Uuid], cx: &Cx<'_>) -> Vec<SocketAddr> {
         }
     }
     addresses
+}
+
+/// Returns whether a joiner or another subgroup may need `packet`, although they are not in the view yet.
+fn has_membership_message(packet: &Packet) -> bool {
+    packet.frame.content.individual().iter().any(|m| is_membership_message(m))
 }
 
 /// The paths to all peers. A destination (`dest`) of `None` is the group.
@@ -167,7 +173,8 @@ impl Paths {
         self.paths.iter_mut().filter(|(m, _)| !remains(**m)).for_each(|(_, p)| p.leave_multicast());
         self.multicast_queue.limits = None;
         if self.receivers.is_empty() {
-            self.multicast_queue.retain(|packet| packet.frame.target != Target::Group);
+            self.multicast_queue
+                .retain(|p| p.frame.target != Target::Group || has_membership_message(p));
         }
         self.update_datagram_size();
         self.update_unicast_receivers();
@@ -216,8 +223,12 @@ impl Paths {
         let dest = match packet.frame.target {
             // No window would limit the data, and it would keep the messages of a merge off the link.
             Target::Group if self.receivers.is_empty() => {
-                let control = packet.split_by_priority(cx).find(|(p, _)| *p == Priority::Control);
-                return control.into_iter().for_each(|(_, part)| part.emit(cx));
+                for (priority, part) in packet.split_by_priority(cx) {
+                    if priority == Priority::Control || has_membership_message(&part) {
+                        part.emit(cx);
+                    }
+                }
+                return;
             }
             Target::Group => None,
             Target::Member(member, _) => Some(member),
