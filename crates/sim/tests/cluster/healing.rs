@@ -125,6 +125,29 @@ fn merge_waits_for_a_dead_member_only_until_it_is_suspected() {
     }
 }
 
+/// The leader has no report of B, so C represents it. B is about to remove the dead coordinator.
+#[test]
+fn random_takeover_during_a_merge_separates_no_member() {
+    for seed in SeedRange::from_env(1, 24) {
+        let mut rng = Rng::new(seed);
+        let (stack, plan) = rng.pick(&stacks()).cloned().expect("there are stacks");
+        let mut c = group(seed, &plan, &["A", "B", "C", "D"]);
+        split(&mut c, &[&["A", "B", "C"], &["D"]]);
+        c.power_off("A");
+        c.run_for(rng.duration(Duration::ZERO, 3 * SECOND));
+        let reports = Pattern { from: c.host("B"), ..Pattern::of_kind("MERGE3", "VIEW_RSP") };
+        c.add_rule(Rule::new(reports, Action::Drop, None));
+        let responses = Pattern::of_kind("GMS", "MERGE_RSP");
+        c.add_rule(Rule::new(responses, Action::Delay(700 * MILLISECOND), None));
+        c.heal();
+        c.run_for(15 * SECOND);
+        c.clear_rules();
+        let case = format!("seed {seed}, {stack}");
+        assert!(c.run_until(60 * SECOND, |c| share_a_view(c, &["B", "C", "D"])), "{case}");
+        assert_stayed_together(&c, &["B", "C"], &case);
+    }
+}
+
 /// Makes A and B exclude `unaware`, which keep their view, and then lets all packets pass except those of merges.
 fn exclude_unnoticed(c: &mut Cluster, unaware: &[&str]) {
     c.add_rule(Rule::new(Pattern::of_kind("GMS", "MERGE_REQ"), Action::Drop, None));

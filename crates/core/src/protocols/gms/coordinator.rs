@@ -212,6 +212,7 @@ impl Gms {
             // The removal cannot wait. The joiners repeat their requests.
             self.requests.forget_joiners();
         }
+        at = at.max(self.views_deferred_until);
         if cx.now < at {
             return cx.arm(BUNDLE, at);
         }

@@ -212,6 +212,7 @@ impl Gms {
         self.merge_backoff.on_view(view);
         self.slow_responders = SlowResponders::default();
         self.postponements = Postponements::default();
+        self.views_deferred_until = cx.now;
         self.excluded.retain(|m| !view.contains(*m));
         self.excluded.extend(previous.iter().flat_map(|previous| previous.without(view)));
         self.excluded.drain(..self.excluded.len().saturating_sub(MAX_EXCLUDED));

@@ -247,6 +247,8 @@ pub struct Gms {
     postponements: Postponements,
     /// The latest time at which a merge that this member contributed to can complete.
     merge_expected_until: Time,
+    /// Until this time, another member may be representing the installed view in a merge.
+    views_deferred_until: Time,
     /// Unicasts from senders that are not in the view yet.
     held: NonMemberUnicasts,
     /// Members that a view excluded and no later one contains, oldest first.

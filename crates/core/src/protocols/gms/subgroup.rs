@@ -155,6 +155,9 @@ impl Gms {
             // Two merges of the same subgroup would give its members different views.
             if read_subgroup(request) == self.view.as_ref().map(|view| view.id) {
                 self.cancel_unfinished_merge(cx);
+                if !self.defer_views_for_merge(cx) {
+                    return cx.drop_from_peer(DropReason::Stale, Some(src));
+                }
             }
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
@@ -165,6 +168,19 @@ impl Gms {
             }
             None => cx.send_down(payload::digest_response(src, None, local, own)),
         }
+    }
+
+    /// Keeps this member from creating a view while another one represents it in a merge. The others would
+    /// install either that view or the merged one. Returns false if a view is already due, which must not
+    /// wait for a further merge.
+    fn defer_views_for_merge(&mut self, cx: &Cx<'_>) -> bool {
+        let has_requests =
+            self.view.as_ref().is_some_and(|v| self.requests.waiting_since(v).is_some());
+        if has_requests && self.is_acting_coordinator(cx.local()) {
+            return false;
+        }
+        self.views_deferred_until = cx.now + self.config.merge_timeout;
+        true
     }
 
     /// Builds the refusal of the digest `request` of `src`. It names this member's view if one of the two may merely
