@@ -125,21 +125,28 @@ fn merge_waits_for_a_dead_member_only_until_it_is_suspected() {
     }
 }
 
-/// The leader has no report of B, so C represents it. B is about to remove the dead coordinator.
+/// The leader has no report of A or B, so C represents them. The merge waits for A, until B is about to remove it.
 #[test]
 fn random_takeover_during_a_merge_separates_no_member() {
-    for seed in SeedRange::from_env(1, 24) {
+    for seed in SeedRange::from_env(1, 100) {
         let mut rng = Rng::new(seed);
         let (stack, plan) = rng.pick(&stacks()).cloned().expect("there are stacks");
         let mut c = group(seed, &plan, &["A", "B", "C", "D"]);
         split(&mut c, &[&["A", "B", "C"], &["D"]]);
-        c.power_off("A");
-        c.run_for(rng.duration(Duration::ZERO, 3 * SECOND));
-        let reports = Pattern { from: c.host("B"), ..Pattern::of_kind("MERGE3", "VIEW_RSP") };
-        c.add_rule(Rule::new(reports, Action::Drop, None));
-        let responses = Pattern::of_kind("GMS", "MERGE_RSP");
-        c.add_rule(Rule::new(responses, Action::Delay(700 * MILLISECOND), None));
+        for (from, protocol, kind) in [
+            ("A", "MERGE3", "VIEW_RSP"),
+            ("B", "MERGE3", "VIEW_RSP"),
+            ("A", "GMS", "MERGE_REQ"),
+            ("A", "GMS", "GET_DIGEST_RSP"),
+        ] {
+            let pattern = Pattern { from: c.host(from), ..Pattern::of_kind(protocol, kind) };
+            c.add_rule(Rule::new(pattern, Action::Drop, None));
+        }
+        let views = Pattern { to: c.host("B"), ..Pattern::of_kind("GMS", "VIEW") };
+        c.add_rule(Rule::new(views, Action::Delay(700 * MILLISECOND), None));
         c.heal();
+        c.run_for(rng.duration(SECOND, 6 * SECOND));
+        c.power_off("A");
         c.run_for(15 * SECOND);
         c.clear_rules();
         let case = format!("seed {seed}, {stack}");
