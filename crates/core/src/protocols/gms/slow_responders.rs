@@ -1,8 +1,8 @@
 //! Keeps a live member in its subgroup although its digest entry is late.
 //!
 //! A merged view without that member would separate it from its peers, and lose the messages between them.
-//! The representative therefore [postpones](super::postponements) the merge, and remembers the response when it arrives. In the next
-//! merge, that response shows that the member belongs to the subgroup.
+//! The representative therefore [postpones](super::postponements) the merge, and remembers the response when it
+//! arrives. In the next merge, that response shows that the member belongs to the subgroup.
 
 use crate::Uuid;
 use crate::wire::MergeId;
