@@ -48,7 +48,7 @@ fn ordered_stacks() -> impl Iterator<Item = (String, StackPlan)> {
     stacks().into_iter().filter(|(_, plan)| plan.find("SEQUENCER").is_some())
 }
 
-fn group(seed: u64, plan: &StackPlan, names: &[&str]) -> Cluster {
+pub(crate) fn group(seed: u64, plan: &StackPlan, names: &[&str]) -> Cluster {
     group_with(Settings::new(seed, plan.clone()), names)
 }
 
@@ -65,7 +65,7 @@ fn group_with(settings: Settings, names: &[&str]) -> Cluster {
     c
 }
 
-fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
+pub(crate) fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
     let first = c.view(names[0]).map(|view| view.id);
     let has_it = |name: &&str| {
         c.view(name).is_some_and(|view| Some(view.id) == first && view.members.len() == names.len())
@@ -73,7 +73,7 @@ fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
     names.iter().all(has_it)
 }
 
-fn events<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
+pub(crate) fn events<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
     let incarnation = c.incarnation(name).expect("member should be running");
     c.history().entries_of(incarnation).map(|(_, entry)| &entry.event)
 }

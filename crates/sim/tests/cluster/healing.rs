@@ -1,5 +1,6 @@
 //! Further faults while a partition heals. They must not separate members of the same side, and must not hide a loss.
 
+use crate::backlog::{events, group, share_a_view};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng, Uuid};
 use rgroups_sim::cluster::transport_addresses;
@@ -22,31 +23,11 @@ fn stacks() -> [(&'static str, StackPlan); 4] {
     ]
 }
 
-fn group(seed: u64, plan: &StackPlan, names: &[&str]) -> Cluster {
-    let mut c = Cluster::new(Settings { cluster_key: true, ..Settings::new(seed, plan.clone()) });
-    c.form(names);
-    c.run_for(SECOND);
-    c
-}
-
-fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
-    let first = c.view(names[0]).map(|view| view.id);
-    let has_it = |name: &&str| {
-        c.view(name).is_some_and(|view| Some(view.id) == first && view.members.len() == names.len())
-    };
-    names.iter().all(has_it)
-}
-
 /// Partitions the network, and waits until each side has a view of its own.
 fn split(c: &mut Cluster, sides: &[&[&str]]) {
     c.partition(sides);
     let is_split = |c: &Cluster| sides.iter().all(|side| share_a_view(c, side));
     assert!(c.run_until(90 * SECOND, is_split), "no partition");
-}
-
-fn events<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
-    let incarnation = c.incarnation(name).expect("member should be running");
-    c.history().entries_of(incarnation).map(|(_, entry)| &entry.event)
 }
 
 fn id(c: &Cluster, name: &str) -> Uuid {

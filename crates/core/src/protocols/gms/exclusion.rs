@@ -6,9 +6,10 @@
 
 use super::ancestry::read_subgroup;
 use super::urgent::send_with_urgent_copy;
-use super::{EXCLUSION, Gms, Role, detected_suspects, payload};
+use super::{EXCLUSION, Gms, payload};
+use crate::protocols::failure::all_suspects;
 use crate::wire::Extension;
-use crate::{Cx, Evidence, Mark, Message, Query, Time, Uuid, ViewId};
+use crate::{Cx, Evidence, Mark, Message, Query, Time, Uuid, VecMap, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -58,7 +59,7 @@ impl Exclusion {
 
 impl Gms {
     fn is_settled(&self) -> bool {
-        self.pending.is_none() && matches!(self.role, Role::Member | Role::Coordinator)
+        self.pending.is_none() && self.in_group()
     }
 
     /// Starts a poll if members of the local view, such as `from`, have had a newer view for so long that they
@@ -106,11 +107,11 @@ impl Gms {
         if !self.is_settled() {
             return;
         }
-        let suspects = detected_suspects(cx);
+        let suspects = all_suspects(&VecMap::new(), cx);
         // A member that has been silent may be paused, and is left to failure detection.
         let is_undecided = |m: Uuid| {
             let last_seen = cx.ask_below(|reply| Query::LastSeen(m, reply));
-            last_seen.is_some_and(|at| at < poll.began) && !suspects.contains(&m)
+            last_seen.is_some_and(|at| at < poll.began) && !suspects.contains_key(&m)
         };
         let (staying, others): (Vec<Uuid>, Vec<Uuid>) =
             view.members.iter().partition(|m| poll.same_view.contains(m) || is_undecided(**m));

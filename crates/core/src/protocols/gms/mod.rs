@@ -430,12 +430,6 @@ impl Gms {
     }
 }
 
-/// Returns the members that any failure detector suspects. GMS is told of them only at the acting coordinator.
-fn detected_suspects(cx: &Cx<'_>) -> BTreeSet<Uuid> {
-    let suspicions = cx.ask_all_below(|reply| Query::Suspects(reply)).into_iter().flatten();
-    suspicions.map(|suspicion| suspicion.member).collect()
-}
-
 impl Protocol for Gms {
     fn spec(&self) -> Spec {
         Spec {

@@ -10,14 +10,15 @@ use super::merge_probes::MergeProbes;
 use super::merging::{MergeLeader, MergeState, share_addresses};
 use super::postponements::Reason;
 use super::urgent::send_with_urgent_copy;
-use super::{Gms, Role, detected_suspects, payload};
+use super::{Gms, Role, payload};
+use crate::protocols::failure::all_suspects;
 use crate::stack::event::AckEvent;
 use crate::types::capabilities::is_rgroups;
 use crate::types::suspensions::Suspension;
 use crate::wire::{Extension, MergeId, SeqnoPair};
 use crate::{
     Cx, Digest, Dir, DropReason, Mark, Message, Mutant, Query, StabilityEvent, Time, Trace, Uuid,
-    View,
+    VecMap, View,
 };
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -260,8 +261,9 @@ impl Gms {
         let Contribution::Collecting { digest, missing, .. } = &merging.contribution else {
             return;
         };
-        let suspects = detected_suspects(cx);
-        let slow = missing.iter().copied().filter(|m| *m != cx.local() && !suspects.contains(m));
+        let suspects = all_suspects(&VecMap::new(), cx);
+        let slow =
+            missing.iter().copied().filter(|m| *m != cx.local() && !suspects.contains_key(m));
         let (confirmed, unconfirmed): (Vec<Uuid>, Vec<Uuid>) =
             slow.partition(|m| self.slow_responders.has_responded(*m));
         let responders: Vec<Uuid> = digest.iter().map(|(m, _)| m).collect();
